@@ -1,8 +1,9 @@
-// Package karst runs a broker inside a Go program: the one that `kctl serve` runs, without a process, signals or
-// globals of its own. Any number of brokers may live in one process.
+// Package karst embeds a broker in a Go program. It is the same broker that `kctl serve` runs, but
+// it needs no separate process, handles no signals and has no global state. One process can run any
+// number of brokers.
 //
 //	b, err := karst.New(karst.Config{DataDir: dir, Listen: "127.0.0.1:0"})
-//	err = b.Start(ctx)         // returns when clients are served
+//	err = b.Start(ctx) // returns when the broker accepts clients
 //	client, err := kgo.NewClient(kgo.SeedBrokers(b.Addr()))
 //	err = b.Shutdown(ctx)
 package karst
@@ -24,18 +25,20 @@ import (
 
 // Config configures a broker. The zero Config keeps its data in ./karst-data and listens on 127.0.0.1:9092.
 type Config struct {
-	// DataDir holds everything the broker keeps. Empty: ./karst-data. Ignored with InMemory.
+	// DataDir is the directory for all of the broker's data. Empty: ./karst-data. It is ignored
+	// with InMemory.
 	DataDir string
-	// InMemory keeps everything in memory and loses it at Shutdown: for tests.
+	// InMemory stores all data in memory, where it is lost at Shutdown. It is meant for tests.
 	InMemory bool
 	// Listen is the address for clients, host:port; port 0 chooses a free one. Empty: 127.0.0.1:9092.
 	Listen string
-	// HTTP is the address for /healthz, /readyz and /metrics. Empty: not opened, unless Settings has karst.http.addr;
-	// Handler serves the same. With karst.console=true in Settings, this address also serves the web console.
+	// HTTP is the address for /healthz, /readyz and /metrics. If it is empty, no HTTP port is
+	// opened unless Settings has karst.http.addr; Handler serves the same routes. With
+	// karst.console=true in Settings, this address also serves the web console.
 	HTTP string
 	// Settings are options as in a server.properties file, by name (docs/configuration.md).
 	Settings map[string]string
-	// Logger gets what the broker logs. Nil: nothing is logged.
+	// Logger receives the broker's log. Nil: nothing is logged.
 	Logger *slog.Logger
 	// Clock is the wall clock of record timestamps and retention. Nil: time.Now.
 	Clock func() time.Time
@@ -53,7 +56,8 @@ type Broker struct {
 	}
 }
 
-// New checks the configuration; an error says which setting is wrong, and what was expected. Nothing is started.
+// New validates the configuration and returns a broker that has not been started. An error names
+// the invalid setting and the expected value.
 func New(c Config) (*Broker, error) {
 	flags := map[string]string{"listeners": "127.0.0.1:9092", "karst.http.addr": c.HTTP}
 	if c.Listen != "" {
@@ -85,8 +89,8 @@ func New(c Config) (*Broker, error) {
 	return &Broker{node: n, done: make(chan struct{})}, nil
 }
 
-// Start opens the data and returns once the broker serves clients, or with the error that prevented it. ctx limits only the
-// startup. A Broker can be started only once.
+// Start opens the data directory and returns once the broker accepts clients, or returns the error
+// that prevented the startup. ctx limits only the startup. A Broker can be started only once.
 func (b *Broker) Start(ctx context.Context) error {
 	b.mu.Lock()
 	if b.mu.started {
@@ -117,8 +121,8 @@ func (b *Broker) Start(ctx context.Context) error {
 	}
 }
 
-// Shutdown stops the broker and waits until all is written and closed, or until ctx ends; the shutdown then continues in the
-// background.
+// Shutdown stops the broker and waits until it has flushed and closed its files. If ctx ends first,
+// Shutdown returns and the shutdown continues in the background.
 func (b *Broker) Shutdown(ctx context.Context) error {
 	b.mu.Lock()
 	started := b.mu.started
@@ -135,18 +139,20 @@ func (b *Broker) Shutdown(ctx context.Context) error {
 	}
 }
 
-// Done is closed when the broker has stopped, after Shutdown or a fatal error; Err says why.
+// Done returns a channel that is closed when the broker has stopped, after Shutdown or a fatal
+// error. Err returns the cause.
 func (b *Broker) Done() <-chan struct{} { return b.done }
 
-// Err is why the broker stopped; nil while it runs and after a clean Shutdown.
+// Err returns the error that stopped the broker. It is nil while the broker runs, and after a clean
+// Shutdown.
 func (b *Broker) Err() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.mu.err
 }
 
-// Addr is where clients connect: host:port of the listener PLAINTEXT, with the port that was chosen. For other
-// listeners give their name.
+// Addr returns the host:port of a client listener, with the port that it is bound to. The default
+// is the listener PLAINTEXT; pass a name to select another one.
 func (b *Broker) Addr(listener ...string) string {
 	name := "PLAINTEXT"
 	if len(listener) > 0 {
@@ -161,7 +167,8 @@ func (b *Broker) Addr(listener ...string) string {
 // GossipAddr returns the address for other brokers' karst.join, or "" for a standalone broker.
 func (b *Broker) GossipAddr() string { return b.node.GossipAddr() }
 
-// HTTPAddr is where /healthz, /readyz and /metrics are served; empty when they are not.
+// HTTPAddr returns the address that serves /healthz, /readyz and /metrics, or "" if no HTTP port is
+// open.
 func (b *Broker) HTTPAddr() string {
 	if a := b.node.HTTPAddr(); a != nil {
 		return a.String()

@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// noRebalanceDelay has groups begin without waiting for more members.
+// noRebalanceDelay lets a new group start without waiting for more members.
 var noRebalanceDelay = karsttest.Setting("group.initial.rebalance.delay.ms", "0")
 
 func contextWithTimeout(t *testing.T) context.Context {
@@ -47,7 +47,7 @@ func consumer(t *testing.T, o client.ConsumerOptions) *client.Consumer {
 	return c
 }
 
-// poll reads until n records came.
+// poll reads until it has n records.
 func poll(t *testing.T, c *client.Consumer, n int) []string {
 	t.Helper()
 	ctx := contextWithTimeout(t)
@@ -135,7 +135,8 @@ func TestPartitioners(t *testing.T) {
 	if got := where(client.Explicit(), record("a", 3), record("a", 0)); !slices.Equal(got, []int32{3, 0}) {
 		t.Error("explicit:", got)
 	}
-	// murmur2 as Java's producer has it: Utils.toPositive(Utils.murmur2("21".getBytes())) is 973932308.
+	// The hash is the murmur2 of Java's producer: Utils.toPositive(Utils.murmur2("21".getBytes()))
+	// is 973932308.
 	if got := where(nil, record("21", 0), record("21", 1)); got[0] != 973932308%4 || got[1] != got[0] {
 		t.Error("by key:", got)
 	}
@@ -171,7 +172,8 @@ func TestOnlyCompressedTopicsAreCompressed(t *testing.T) {
 	}
 }
 
-// storedCodec is the codec of a record's batch as the broker has it: it comes with the record.
+// storedCodec returns the codec with which the broker has stored a record's batch. A fetched record
+// includes it.
 func storedCodec(t *testing.T, b *karsttest.Broker, r *client.Record) int8 {
 	t.Helper()
 	c := consumer(t, client.ConsumerOptions{
@@ -301,7 +303,8 @@ func TestDeliveryModeDeterminesWhenOffsetsAreCommitted(t *testing.T) {
 	}
 }
 
-// A handler that fails leaves its records to whoever comes next; one that is stopped has them committed.
+// If the handler fails, its records are delivered to the next consumer. If Run is cancelled, the
+// handled records are committed.
 func TestRunHandlesAtLeastOnce(t *testing.T) {
 	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 1))
 	if err := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap()}).Send(contextWithTimeout(t), numbers("t", 0, 10)...); err != nil {
@@ -335,7 +338,8 @@ func TestRunHandlesAtLeastOnce(t *testing.T) {
 	}
 }
 
-// The members of a group share the partitions, and one that leaves hands over without a record lost or seen twice.
+// The members of a group share the partitions. When one leaves, no record is lost or delivered
+// twice.
 func TestGroupMembersSharePartitions(t *testing.T) {
 	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 4))
 	p := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap(), Partitioner: client.RoundRobin()})
@@ -391,7 +395,7 @@ func TestGroupMembersSharePartitions(t *testing.T) {
 	}
 }
 
-// A poll with MaxWait is one request that the broker holds, not many.
+// A poll with MaxWait sends one fetch request that waits on the broker, and not many short ones.
 func TestLongPoll(t *testing.T) {
 	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 1))
 	fetches := &counter{}

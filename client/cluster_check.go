@@ -120,7 +120,8 @@ func (c *clusterChecker) check(ctx context.Context, cl *kgo.Client, topics []str
 	return status
 }
 
-// statusFromMetadata returns what the metadata reports about the checked partitions, and their leaders.
+// statusFromMetadata returns the status of the checked partitions according to a Metadata response,
+// and the set of their leaders.
 func statusFromMetadata(resp *kmsg.MetadataResponse, chosen map[string][]int32) (_ clusterStatus, leaders map[int32]bool) {
 	s := clusterStatus{topics: map[string]error{}, partitions: map[topicPartition]partitionStatus{}}
 	leaders = map[int32]bool{}

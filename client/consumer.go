@@ -50,7 +50,8 @@ type ConsumerOptions struct {
 
 	Topics     []string           // all partitions of these, divided among the members when there is a group
 	Partitions map[string][]int32 // without a group: just these partitions
-	// Group is the group to join (group.id). "": the consumer reads by offset, alone, and nothing is committed.
+	// Group is the consumer group to join (group.id). If it is empty, the consumer reads without a
+	// group and commits no offsets.
 	Group    string
 	Member   string // group.instance.id: a restart within SessionTimeout causes no rebalance
 	Delivery Delivery
@@ -63,7 +64,7 @@ type ConsumerOptions struct {
 	FailOutOfRange bool
 
 	CommitInterval  time.Duration // longest time between commits (auto.commit.interval.ms); 0: 5 s
-	SessionTimeout  time.Duration // until a silent member is replaced (session.timeout.ms); 0: 45 s
+	SessionTimeout  time.Duration // until a member without heartbeats is removed (session.timeout.ms); 0: 45 s
 	RebalanceWithin time.Duration // how long a rebalance waits for a member that handles records (max.poll.interval.ms); 0: 5 min
 
 	// MinBytes and MaxWait control long polling: a broker responds once MinBytes are available or MaxWait has passed
@@ -77,20 +78,20 @@ type ConsumerOptions struct {
 
 	Extra []kgo.Opt // franz-go options, which override those above
 
-	// Report, if set, gets the errors that do not end Run: the member was dropped and joins again,
-	// the log was truncated and reading continues at its new end (kgo.ErrDataLoss), or the brokers
-	// keep closing or rejecting new connections.
+	// Report, if set, receives the errors that do not end Run: the member was removed from the
+	// group and is rejoining, the log was truncated and reading continues at its new end
+	// (kgo.ErrDataLoss), or the brokers keep closing or rejecting new connections.
 	//
-	// It also gets an error once the consumer has been unable to read for about five seconds, and
-	// then every 30 seconds: no broker is reachable, a topic does not exist, or a partition has no
-	// reachable leader. The consumer keeps retrying. A rolling restart of a replicated topic's
+	// It also receives an error once the consumer has been unable to read for about five seconds,
+	// and then every 30 seconds: no broker is reachable, a topic does not exist, or a partition has
+	// no reachable leader. The consumer keeps retrying. A rolling restart of a replicated topic's
 	// brokers is not reported. Report is called by Run and Poll, on their goroutine.
 	Report func(error)
 }
 
 // Consumer reads records. It skips those of aborted transactions, and waits for open transactions
-// to end. Poll, Run, Commit and the rewinding methods are for one goroutine; Close may come from
-// another.
+// to end. Poll, Run, Commit, Seek and Rewind must be called from one goroutine. Close may be called
+// from another.
 type Consumer struct {
 	cl       *kgo.Client
 	group    string
@@ -98,19 +99,20 @@ type Consumer struct {
 	report   func(error)
 	outages  *outageWatch // nil without Report
 	watching sync.WaitGroup
-	handled  []*Record // returned by the last Poll; handled once the next one comes
+	handled  []*Record // returned by the last Poll; they count as handled at the next Poll
 	held     []*Record // polled and not committed, with AtMostOnce
 	mu       struct {
 		sync.Mutex
 		assigned map[string]map[int32]bool
 		starts   startoffsets.Offsets // start positions that the next Commit stores
-		changed  chan struct{}        // closed and renewed when assigned changes
+		changed  chan struct{}        // closed and replaced when assigned changes
 		seeks    pendingSeeks
 	}
 }
 
-// NewConsumer makes a consumer, which begins to fetch at once. It does not wait for a broker. If none is reachable, or a
-// topic does not exist, Poll and Run keep retrying and pass the cause to ConsumerOptions.Report.
+// NewConsumer creates a consumer, which begins to fetch immediately. It does not wait for a broker.
+// If none is reachable, or a topic does not exist, Poll and Run keep retrying and pass the cause to
+// ConsumerOptions.Report.
 func NewConsumer(o ConsumerOptions) (*Consumer, error) {
 	switch {
 	case len(o.Bootstrap) == 0:
@@ -274,9 +276,10 @@ func (c *Consumer) setAssigned(partitions map[string][]int32, have bool) {
 	c.mu.changed = make(chan struct{})
 }
 
-// Poll returns up to limit records (0: all that are buffered). It waits for at least one; if ctx ends first, it returns no
-// records and no error. With AtLeastOnce, the records of the previous Poll count as handled from here on. Errors of single
-// partitions come together with the records of others; after an error, Poll may be called again.
+// Poll returns up to limit records (0: all that are buffered). It waits for at least one; if ctx
+// ends first, it returns no records and no error. With AtLeastOnce, calling Poll marks the records
+// of the previous Poll as handled. Errors of individual partitions are returned together with the
+// records of other partitions. Poll may be called again after an error.
 func (c *Consumer) Poll(ctx context.Context, limit int) ([]*Record, error) {
 	records, errs := c.poll(ctx, limit)
 	return records, errors.Join(errs...)
@@ -364,8 +367,8 @@ func (c *Consumer) reportOutage() {
 	}
 }
 
-// rejoinBackoff is how long a member that the group has dropped waits between failed commits. It
-// would otherwise repeat them in a tight loop until a heartbeat makes it rejoin.
+// rejoinBackoff is how long a member that was removed from the group waits between failed commits.
+// It would otherwise repeat them in a tight loop until a heartbeat makes it rejoin.
 const rejoinBackoff = 100 * time.Millisecond
 
 // Run polls and passes the records to handle. It returns nil when ctx ends, or the first error of
@@ -437,8 +440,9 @@ func (c *Consumer) commitAtEnd(ctx context.Context) error {
 	return c.Commit(ctx)
 }
 
-// Commit commits every record that Poll has returned and waits for the answer. It returns ErrNoGroup or a Kafka error. A
-// member that was replaced gets ILLEGAL_GENERATION or UNKNOWN_MEMBER_ID.
+// Commit commits every record that Poll has returned, and waits for the coordinator's response. It
+// returns ErrNoGroup or a Kafka error. A member that was replaced gets ILLEGAL_GENERATION or
+// UNKNOWN_MEMBER_ID.
 func (c *Consumer) Commit(ctx context.Context) error {
 	if c.group == "" {
 		return ErrNoGroup
@@ -453,7 +457,8 @@ func (c *Consumer) Commit(ctx context.Context) error {
 	return cmp.Or(c.cl.CommitUncommittedOffsets(ctx), startsErr)
 }
 
-// Client returns the franz-go client, for features that Consumer lacks. Do not poll or close it.
+// Client returns the franz-go client, for features that Consumer does not offer. Do not poll or
+// close it.
 func (c *Consumer) Client() *kgo.Client { return c.cl }
 
 // Close leaves the group and stops the consumer. It does not commit the records of the last Poll; use Run or Commit for

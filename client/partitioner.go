@@ -5,14 +5,15 @@ import "github.com/twmb/franz-go/pkg/kgo"
 // Partitioner chooses the partition of a record. Every franz-go partitioner implements it.
 type Partitioner = kgo.Partitioner
 
-// ByKey sends records with equal keys to the same partition, by the same hash as Kafka's Java client (murmur2), so that
-// writers in both languages agree. Records without a key fill a batch of one partition after another.
+// ByKey sends records with equal keys to the same partition. It uses the same hash as Kafka's Java
+// client (murmur2), so Go and Java producers choose the same partitions. Records without a key
+// stick to one partition until its batch is full.
 func ByKey() Partitioner { return kgo.StickyKeyPartitioner(nil) }
 
-// RoundRobin goes through the partitions one record after another, whatever the keys.
+// RoundRobin sends each record to the next partition, regardless of its key.
 func RoundRobin() Partitioner { return kgo.RoundRobinPartitioner() }
 
-// Explicit sends each record to the partition that it names in Partition.
+// Explicit sends each record to the partition in its Partition field.
 func Explicit() Partitioner { return kgo.ManualPartitioner() }
 
 // Custom returns a partitioner that calls choose with the record and the number of partitions.

@@ -14,7 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Position is a place in every partition: an offset, an end, or a time. The zero value is Earliest.
+// Position selects an offset in every partition: a fixed offset, the start, the end, or a
+// timestamp. The zero value is Earliest.
 type Position struct {
 	kind  positionKind
 	value int64 // an offset, or milliseconds
@@ -87,8 +88,8 @@ func (c *Consumer) Rewind(ctx context.Context, to Position) error {
 }
 
 // listOffsets asks the brokers for the offsets of a position. If it returns several lists, the
-// lowest offset of each partition counts: a reader of committed records must not start after the
-// last stable offset, where it would get half a transaction.
+// lowest offset of each partition applies: a read_committed consumer must not start after the last
+// stable offset, where it would get only part of a transaction.
 func (c *Consumer) listOffsets(ctx context.Context, to Position, topics []string) ([]kadm.ListedOffsets, error) {
 	adm := kadm.NewClient(c.cl)
 	var listed kadm.ListedOffsets

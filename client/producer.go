@@ -10,7 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Acks is how many replicas have a record before it counts as sent (acks, request.required.acks).
+// Acks selects which replicas must have a record before it is acknowledged (acks,
+// request.required.acks).
 type Acks int8
 
 // The values of Acks. The zero value is the safe one.
@@ -58,8 +59,8 @@ type ProducerOptions struct {
 	Extra []kgo.Opt // franz-go options, which override those above
 }
 
-// Producer writes records. It may be used from many goroutines at once. The records of one goroutine to one partition
-// stay in order.
+// Producer writes records. It is safe for concurrent use. The records that one goroutine sends to
+// one partition stay in order.
 type Producer struct {
 	compressing     *kgo.Client
 	uncompressed    *kgo.Client // for topics that are not in compressed.topics; nil: there are none
@@ -68,7 +69,8 @@ type Producer struct {
 	stalls          *stallWatch
 }
 
-// NewProducer makes a producer. It does not wait for a broker: the first Send finds out whether one answers.
+// NewProducer creates a producer. It does not wait for a broker, so an unreachable cluster is first
+// noticed by Send.
 func NewProducer(o ProducerOptions) (*Producer, error) {
 	opts, err := o.opts()
 	if err != nil {
@@ -142,11 +144,11 @@ func (c Compression) codec() kgo.CompressionCodec {
 	return kgo.NoCompression()
 }
 
-// Send writes records and waits until all are acknowledged. It returns the first error; records after one that failed may
-// have been written. The records of one call are batched.
+// Send writes records and waits until all are acknowledged. It returns the first error; records
+// after one that failed may have been written. The records of one call are batched.
 //
 // If DeliveryTimeout or the deadline of ctx passes, the error matches context.DeadlineExceeded with
-// errors.Is. Its text includes the current cause: a refused or closed connection, a missing topic,
+// errors.Is. Its text includes the current cause: a failed or closed connection, a missing topic,
 // an unavailable leader, or a shrunken ISR (NOT_ENOUGH_REPLICAS). A wrong TLS or SASL setting can
 // look like a broker that is restarting, so it too may be reported only at the deadline.
 func (p *Producer) Send(ctx context.Context, records ...*Record) error {

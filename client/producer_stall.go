@@ -18,9 +18,9 @@ import (
 // stallWatch finds out why a producer's records are not acknowledged, because franz-go fails a
 // record that times out with only the context's error.
 //
-// A call of Send or SendAsync is stalled once it has waited for checkInterval, or for half of its time.
-// The watch checks the cluster only while calls are stalled, and discards the result when the last
-// one ends. A timeout therefore never names a problem that ended before the stall.
+// A call of Send or SendAsync is stalled once it has waited for checkInterval, or for half of its
+// timeout. The watch checks the cluster only while calls are stalled, and discards the result when
+// the last one ends. A timeout error therefore never reports a problem that ended before the stall.
 type stallWatch struct {
 	cl           *kgo.Client
 	checker      *clusterChecker

@@ -18,16 +18,16 @@ type topicPartition struct {
 
 func partitionOf(r *Record) topicPartition { return topicPartition{r.Topic, r.Partition} }
 
-// pendingSeeks are the positions that the client may not have taken yet.
+// pendingSeeks are the seeks that franz-go may not have applied yet.
 //
-// franz-go skips SetOffsets for a partition that it does not consume yet, and does not tell when it
-// begins to. Only a record proves that. So a position is kept until the first record of its
-// partition arrives. It is also set again at growing intervals, because a consumer that starts at
-// the end may get no record.
+// franz-go ignores SetOffsets for a partition that it does not consume yet, and does not report
+// when it begins to consume one. The only evidence is a record. So a seek stays pending until the
+// first record of its partition arrives. It is also repeated with a backoff, because a consumer
+// that starts at the end may get no record.
 type pendingSeeks struct {
 	to      map[topicPartition]int64
 	due     time.Time // of the next repetition
-	repeats int       // so far; the pauses double, since each repetition cancels the fetches in flight
+	repeats int       // so far; the delay doubles, since each repetition cancels the fetches in flight
 }
 
 const firstSeekRepeatDelay = 50 * time.Millisecond

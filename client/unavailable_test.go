@@ -21,7 +21,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// failingDialer makes all connections to the given addresses fail, and returns a function that ends this.
+// failingDialer makes all connections to the given addresses fail, until the returned function is
+// called.
 func failingDialer(addrs ...string) (_ kgo.Opt, end func()) {
 	failingCtx, end := context.WithCancel(context.Background())
 	return kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {

@@ -11,14 +11,14 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Admin makes the changes that users ask for: topics, settings, reassignments, elections, brokers
-// and security. It works on any broker, because each command carries its own precondition.
-// AutoCreate and CreateLater need Cluster.Run.
+// Admin implements administrative operations on topics, settings, reassignments, elections, brokers
+// and security. It works on any broker, not only the controller, because each command carries its
+// own precondition. AutoCreate and CreateLater require Cluster.Run.
 type Admin struct {
 	log     *metadataLog
 	member  *Member
 	loop    *controllerLoop
-	peers   Peers // nil: this broker is alone
+	peers   Peers // nil on a standalone broker
 	auto    *autoCreator
 	random  io.Reader
 	logger  *slog.Logger
@@ -43,9 +43,9 @@ func (a *Admin) randomPlacement() (controller.RandomInputs, error) {
 	return controller.RandomInputs{ID: id, Start: binary.BigEndian.Uint64(b[:])}, err
 }
 
-// AssignBrokerID assigns a broker id to a node that wants to join: the id that the parameter want names,
-// or the next free id if want is NoBroker. Repeating a request returns the same id. Errors:
-// *metadata.BrokerInUseError and those of package quorum.
+// AssignBrokerID assigns a broker id to a node that wants to join: want, or the next free id if
+// want is NoBroker. Repeating a request returns the same id. Errors: *metadata.BrokerInUseError and
+// those of package quorum.
 func (a *Admin) AssignBrokerID(ctx context.Context, request uuid.UUID, want metadata.BrokerID) (metadata.BrokerID, error) {
 	if err := a.log.propose(ctx, []metadata.Command{metadata.ReserveBrokerID{Request: request, Want: want}})[0]; err != nil {
 		return metadata.NoBroker, err
@@ -61,8 +61,9 @@ func (a *Admin) Drain(ctx context.Context, id metadata.BrokerID, on bool) (stuck
 	return a.log.drain(ctx, id, on)
 }
 
-// ContinueDrain moves further leaderships off a broker, and reports whether it is still draining. It
-// never marks the broker as draining, so it cannot overwrite an undo that is made at the same time.
+// ContinueDrain moves any remaining leaderships off a draining broker, and reports whether it is
+// still draining. It never marks the broker as draining, so it cannot overwrite a concurrent
+// cancellation.
 func (a *Admin) ContinueDrain(ctx context.Context, id metadata.BrokerID) (draining bool, err error) {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return false, err
@@ -72,15 +73,15 @@ func (a *Admin) ContinueDrain(ctx context.Context, id metadata.BrokerID) (draini
 		if draining = ok && b.Draining; !draining {
 			return nil
 		}
-		cmd, _, _ := v.Drain(id, true) // it refuses only an unknown broker
+		cmd, _, _ := v.Drain(id, true) // fails only for an unknown broker
 		return alterCommands(cmd.Changes)
 	})
 	return draining, err
 }
 
-// Decide lets other packages propose commands of their own. It calls decision with an image that
-// has every acknowledged change, and proposes the resulting command. After a conflict it calls
-// decision again. A nil command means that there is nothing to do.
+// Decide lets other packages propose their own commands. It calls decision with an image that has
+// every acknowledged change, and proposes the resulting command. After a conflict it calls decision
+// again. A nil command means that there is nothing to do.
 func (a *Admin) Decide(ctx context.Context, decision func(controller.View) (metadata.Command, error)) error {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return err

@@ -23,7 +23,7 @@ type autoCreator struct {
 	mu struct {
 		sync.Mutex
 		waiting []controller.NewTopic
-		known   map[string]func(name string) // the topics that are queued or being created, and whom to tell
+		known   map[string]func(name string) // queued or in-progress topics, with their callbacks
 	}
 	wake chan struct{} // capacity 1
 }

@@ -29,8 +29,8 @@ type ServerInfo struct {
 	Contact time.Duration // time since the server's last heartbeat; negative: never
 }
 
-// DescribeQuorum asks the leader of the metadata log about the quorum. Errors: *quorum.NotLeaderError while nobody leads,
-// and those of the link.
+// DescribeQuorum asks the leader of the metadata log about the quorum. Errors:
+// *quorum.NotLeaderError while there is no leader, and those of Peers.
 func (a *Admin) DescribeQuorum(ctx context.Context) (QuorumInfo, error) {
 	leader, ok := a.log.quorum.Leader()
 	switch {
@@ -100,7 +100,7 @@ func (c *controllerLoop) quorumInfo() QuorumInfo {
 	return info
 }
 
-// serveQuorum answers another broker's DescribeQuorum.
+// serveQuorum handles another broker's DescribeQuorum request.
 func (c *controllerLoop) serveQuorum(call *protocol.Call, _ *wire.PbDescribeQuorum) {
 	a := &wire.PbQuorum{}
 	if c.quorum.IsLeader() {
@@ -116,7 +116,7 @@ func (c *controllerLoop) serveQuorum(call *protocol.Call, _ *wire.PbDescribeQuor
 	wire.DescribeQuorum.Reply(call, a)
 }
 
-// QuorumRemovalError says why the leader of the metadata log did not take a server out of the quorum.
+// QuorumRemovalError reports why a broker could not be removed from the metadata quorum.
 type QuorumRemovalError struct{ Reason string }
 
 func (e *QuorumRemovalError) Error() string {

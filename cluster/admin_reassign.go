@@ -14,15 +14,15 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Reassign begins or cancels reassignments of partitions. Each one succeeds or fails by itself. It
-// returns when the reassignments have begun. Errors: those of controller.View.Reassign and of
+// Reassign starts or cancels partition reassignments. Each one succeeds or fails independently. It
+// returns when the reassignments have started. Errors: those of controller.View.Reassign and of
 // package quorum.
 func (a *Admin) Reassign(ctx context.Context, rs []controller.Reassignment) []error {
 	return a.ReassignThrottled(ctx, rs, 0)
 }
 
-// ReassignThrottled is Reassign with a throttle that is removed when the moves end. A rate of 0 means no
-// throttle. See metadata.ReassignmentThrottle.
+// ReassignThrottled is Reassign with a throttle that is removed when the reassignments end. A rate
+// of 0 means no throttle. See metadata.ReassignmentThrottle.
 func (a *Admin) ReassignThrottled(ctx context.Context, rs []controller.Reassignment, bytesPerSecond int64) []error {
 	decision := func(v controller.View, i int) (metadata.PartitionChange, error) { return v.Reassign(rs[i]) }
 	errs := a.log.changePartitions(ctx, optional, len(rs), bytesPerSecond, decision)
@@ -35,8 +35,9 @@ func (a *Admin) ReassignThrottled(ctx context.Context, rs []controller.Reassignm
 	if len(omitted) == 0 {
 		return errs
 	}
-	// These reassignments would have replaced their leaders immediately. Begin them, and let the
-	// controller complete them. Only one that drops an added replica which leads cannot wait.
+	// These reassignments would have replaced their leaders immediately, but the handover failed.
+	// Only start them, and let the controller complete them later. The exception is a reassignment
+	// that drops a newly added replica which is the leader: that leader change cannot wait.
 	decision = func(v controller.View, n int) (metadata.PartitionChange, error) {
 		r := rs[omitted[n]]
 		r.StartOnly = true
@@ -93,8 +94,9 @@ func (a *Admin) ElectLeaders(ctx context.Context, of []controller.TopicPartition
 	return out
 }
 
-// prepareUnclean returns the log ends for unclean elections, and marks the logs that will win. The
-// elections are a person's last resort, so they take place even if that fails.
+// prepareUnclean returns the log ends for unclean elections, and marks the logs that will win as
+// possibly incomplete. These elections are the operator's last resort, so they take place even if
+// the marking fails.
 func (a *Admin) prepareUnclean(ctx context.Context, of []controller.TopicPartition,
 ) map[controller.TopicPartition][]controller.LogEnd {
 	v := a.log.view()
@@ -108,7 +110,7 @@ func (a *Admin) prepareUnclean(ctx context.Context, of []controller.TopicPartiti
 	return ends
 }
 
-// BrokerNotEmptyError refuses to remove a broker that is alive and has replicas.
+// BrokerNotEmptyError means that a broker cannot be removed, because it is alive and has replicas.
 type BrokerNotEmptyError struct {
 	Broker     metadata.BrokerID
 	Partitions int
@@ -119,7 +121,7 @@ func (e *BrokerNotEmptyError) Error() string {
 		e.Broker, e.Partitions)
 }
 
-// maxEvacuating is how many partitions are moved off a broker at a time.
+// maxEvacuating is how many partitions are reassigned away from a broker at a time.
 const maxEvacuating = 500
 
 // Evacuation holds the parameters for moving all replicas off a broker that is decommissioned.
@@ -142,8 +144,8 @@ func (e Evacuation) plan(l *metadataLog) (controller.View, placement.Plan, error
 
 // Decommission drains a broker and reassigns its replicas to other brokers, a few hundred at a
 // time. The result left is how many partitions still have a replica on it. Call Decommission again
-// until only replicas that cannot be moved remain (controller.StrandedReplica), then call AbandonReplicas and
-// RemoveBroker. If CheckDecommission refuses, or the decommission was cancelled after e.Since,
+// until only replicas that cannot be moved remain (controller.StrandedReplica), then call AbandonReplicas
+// and RemoveBroker. If CheckDecommission fails, or the decommission was cancelled after e.Since,
 // nothing is changed.
 func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err error) {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
@@ -193,9 +195,10 @@ func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err e
 	return left, cmp.Or(a.ReassignThrottled(ctx, rs, e.Throttle)...)
 }
 
-// continueEvacuation starts further moves, and takes them back if the decommission was cancelled
-// while they were planned. It looks after it has written, and so does CancelDecommission, so at
-// least one of them sees the other's change.
+// continueEvacuation starts further reassignments, and cancels them again if the decommission was
+// cancelled while they were being planned. It checks for a cancellation after its own write, and
+// CancelDecommission lists the reassignments after its own write, so at least one of the two sees
+// the other's change.
 func (a *Admin) continueEvacuation(ctx context.Context, e Evacuation, expected kctlmsg.DecommissionProgress,
 	rs []controller.Reassignment,
 ) error {
@@ -211,8 +214,8 @@ func (a *Admin) continueEvacuation(ctx context.Context, e Evacuation, expected k
 	return a.cancelReassignments(ctx, rs)
 }
 
-// DecommissionCancelled reports whether a decommission was cancelled after it had come as far as
-// since.
+// DecommissionCancelled reports whether a decommission was cancelled after it had reached the
+// progress since.
 func (a *Admin) DecommissionCancelled(ctx context.Context, id metadata.BrokerID, since kctlmsg.DecommissionProgress) (bool, error) {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return false, err
@@ -220,7 +223,7 @@ func (a *Admin) DecommissionCancelled(ctx context.Context, id metadata.BrokerID,
 	return a.log.view().DecommissionProgress(id).CancelledSince(since), nil
 }
 
-// cancelReassignments cancels those of the given moves that are still running.
+// cancelReassignments cancels those of the given reassignments that are still running.
 func (a *Admin) cancelReassignments(ctx context.Context, rs []controller.Reassignment) error {
 	for i := range rs {
 		rs[i].Replicas = nil
@@ -239,8 +242,8 @@ func (a *Admin) LiveLogEnds(ctx context.Context, of []controller.StrandedReplica
 	return a.member.collectLogEnds(ctx, a.log.quorum.Image(), partitions)
 }
 
-// AbandonReplicas abandons the replicas of a dead broker that cannot be moved and that the operator has
-// agreed to lose; see controller.View.AbandonReplicas.
+// AbandonReplicas drops those replicas of a dead broker that cannot be reassigned and that the
+// operator has agreed to lose; see controller.View.AbandonReplicas.
 func (a *Admin) AbandonReplicas(ctx context.Context, id metadata.BrokerID, agreed []controller.StrandedReplica) error {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return err
@@ -275,8 +278,9 @@ func reassignmentsOffBroker(v controller.View, id metadata.BrokerID,
 	return rs
 }
 
-// CancelDecommission lets a broker lead partitions again, and then cancels the moves off it; see
-// continueEvacuation for the order. A broker that was removed by force has only the moves.
+// CancelDecommission lets a broker lead partitions again, and then cancels the reassignments away
+// from it; continueEvacuation explains the order. For a broker that was removed by force, only the
+// reassignments remain to be cancelled.
 func (a *Admin) CancelDecommission(ctx context.Context, id metadata.BrokerID) error {
 	if _, err := a.Drain(ctx, id, false); err != nil && !errors.As(err, new(*metadata.UnknownBrokerError)) {
 		return err
@@ -285,8 +289,8 @@ func (a *Admin) CancelDecommission(ctx context.Context, id metadata.BrokerID) er
 	return a.cancelReassignments(ctx, reassignmentsOffBroker(a.log.view(), id, all))
 }
 
-// CheckDecommission returns the plan for the replicas that are not moving yet, or the reason why a
-// decommission could not be completed.
+// CheckDecommission returns the plan for the replicas that are not being reassigned yet, or the
+// reason why a decommission could not be completed.
 func (a *Admin) CheckDecommission(e Evacuation) (placement.Plan, error) {
 	v, plan, err := e.plan(a.log)
 	return plan, cmp.Or(err, controller.CheckReassignments(v, plan.Reassignments), a.checkOtherVoter(e.Broker))

@@ -15,7 +15,7 @@ type RegistryTopic struct {
 	config *config.Broker
 }
 
-// RegistryTopicOf returns the schema registry's topic, as this broker's settings name it.
+// RegistryTopicOf returns the schema registry's topic, with the name from this broker's settings.
 func RegistryTopicOf(a *Admin) RegistryTopic { return RegistryTopic{a, a.loop.config} }
 
 // Create creates the topic and marks it as owned by the registry, unless a topic of that name
@@ -35,8 +35,8 @@ func (r RegistryTopic) Create(ctx context.Context) error {
 	})
 }
 
-// SetOwned sets or removes the setting that marks the topic as owned by the registry. Errors: those of
-// controller.MarkRegistryTopic and of package quorum.
+// SetOwned adds or removes the setting that marks the topic as owned by the registry. Errors: those
+// of controller.MarkRegistryTopic and of package quorum.
 func (r RegistryTopic) SetOwned(ctx context.Context, owned, dryRun bool) error {
 	if err := r.admin.log.awaitLatestImage(ctx); err != nil {
 		return err

@@ -16,10 +16,10 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// The revocation of a principal's logins takes effect through the metadata: each broker checks its
-// client connections against the metadata once a second. So a broker that was down needs no
-// message. ConfirmRevocations makes the brokers check at once, and reports which brokers have done
-// so.
+// The revocation of a principal's sessions takes effect through the metadata: each broker checks
+// its client connections against the metadata once a second. A broker that was down therefore needs
+// no separate notification. ConfirmRevocations makes the brokers check immediately, and reports
+// which of them have done so.
 
 // revocationTimeout is how long a broker has to confirm a revocation.
 const revocationTimeout = 2 * time.Second
@@ -29,7 +29,7 @@ func (s Security) Revocations() metadata.AuthState {
 	return metadata.AuthStateOf(s.admin.member.Image())
 }
 
-// Revoke ends the logins and delegation tokens that a principal has now.
+// Revoke revokes a principal's current sessions and delegation tokens.
 func (s Security) Revoke(ctx context.Context, principal string, now time.Time) error {
 	return s.revoke(ctx, []string{principal}, now, false)
 }
@@ -39,9 +39,9 @@ func (s Security) RevokeDeletedUsers(ctx context.Context, now time.Time, princip
 	return s.revoke(ctx, principals, now, true)
 }
 
-// revoke revokes the principals' logins, and then their delegation tokens. It lists the tokens only
-// after the revocation is committed. A broker that commits a token later sees the revocation, and
-// deletes that token itself.
+// revoke revokes the principals' sessions, and then their delegation tokens. It lists the tokens
+// only after the revocation is committed. A broker that commits a token later sees the revocation,
+// and deletes that token itself.
 func (s Security) revoke(ctx context.Context, principals []string, now time.Time, deleted bool) error {
 	if err := s.Sync(ctx); err != nil {
 		return err
@@ -58,24 +58,24 @@ func (s Security) revoke(ctx context.Context, principals []string, now time.Time
 	})
 }
 
-// RemoveRevocation removes a principal's revocation. Its older bearer tokens can then log in again,
-// and it can be created again as an initial user.
+// RemoveRevocation removes a principal's revocation. The principal's older bearer tokens are then
+// accepted again, and it can be created again as an initial user.
 func (s Security) RemoveRevocation(ctx context.Context, principal string) error {
 	return s.admin.log.propose(ctx, []metadata.Command{metadata.DeleteRevocation(principal)})[0]
 }
 
-// RevocationStatus says whether a broker is known to have enforced a revocation.
+// RevocationStatus indicates whether a broker is known to have enforced a revocation.
 type RevocationStatus int8
 
 // The results of asking a broker to enforce a revocation.
 const (
 	RevocationConfirmed     RevocationStatus = iota + 1 // the broker has closed the connections
 	RevocationBrokerStopped                             // its port refuses connections; it catches up before it serves again
-	RevocationUnconfirmed                               // the broker did not answer, and may still serve the principal
+	RevocationUnconfirmed                               // the broker did not respond, and may still serve the principal
 )
 
-// RevocationAPI returns the cluster port's handler for wire.CloseRevoked, which calls closeRevoked to
-// close the connections of revoked logins.
+// RevocationAPI returns the cluster port's handler for wire.CloseRevoked, which calls closeRevoked
+// to close the connections of revoked sessions.
 func (s Security) RevocationAPI(closeRevoked func()) protocol.API {
 	return wire.CloseRevoked.Route(func(call *protocol.Call, index *wrapperspb.UInt64Value) {
 		applied := s.admin.member.Image().Index() >= index.GetValue()
@@ -86,9 +86,9 @@ func (s Security) RevocationAPI(closeRevoked func()) protocol.API {
 	})
 }
 
-// ConfirmRevocations makes the other brokers close the client connections whose logins are revoked
-// in this broker's metadata. It asks fenced brokers too: one that is cut off from the controller
-// may still have clients.
+// ConfirmRevocations makes the other brokers close the client connections whose sessions are
+// revoked in this broker's metadata. It includes fenced brokers, because a broker that is cut off
+// from the controller may still have clients.
 func (s Security) ConfirmRevocations(ctx context.Context) map[metadata.BrokerID]RevocationStatus {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revocationTimeout)
 	defer cancel()

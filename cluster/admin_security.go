@@ -69,7 +69,7 @@ func (s Security) CreateACLs(ctx context.Context, acls []acl.Binding) error {
 }
 
 const (
-	propagationTimeout      = time.Second // the longest that a slow broker delays the answer to a change
+	propagationTimeout      = time.Second // how long a slow broker can delay the response to a change
 	propagationPollInterval = 3 * time.Millisecond
 )
 

@@ -23,8 +23,8 @@ type CreateResult struct {
 	Err     error             // an error of package controller, metadata or quorum
 }
 
-// CreateTopics creates topics; each succeeds or fails by itself. When it returns, this node's image
-// has the topics.
+// CreateTopics creates topics, each of which succeeds or fails independently. When it returns, this
+// node's image has the topics.
 func (a *Admin) CreateTopics(ctx context.Context, topics []controller.NewTopic, o CreateOptions) []CreateResult {
 	results := make([]CreateResult, len(topics))
 	if err := a.log.awaitLatestImage(ctx); err != nil {
@@ -140,7 +140,7 @@ func (a *Admin) DeleteTopics(ctx context.Context, ids []uuid.UUID) []error {
 	return errs
 }
 
-// CreatePartitions adds partitions to topics; each succeeds or fails by itself.
+// CreatePartitions adds partitions to topics. Each topic succeeds or fails independently.
 func (a *Admin) CreatePartitions(ctx context.Context, topics []controller.NewPartitions, validateOnly bool) []error {
 	errs := make([]error, len(topics))
 	if err := a.log.awaitLatestImage(ctx); err != nil {
@@ -193,8 +193,8 @@ func (a *Admin) createPartitions(ctx context.Context, t controller.NewPartitions
 	})
 }
 
-// AlterConfigs changes settings; each resource succeeds or fails by itself. A resource that appears twice fails both times with a
-// *controller.RequestError.
+// AlterConfigs changes settings. Each resource succeeds or fails independently. A resource that
+// appears twice fails both times with a *controller.RequestError.
 func (a *Admin) AlterConfigs(ctx context.Context, changes []controller.ConfigChange, validateOnly bool) []error {
 	errs := make([]error, len(changes))
 	if err := a.log.awaitLatestImage(ctx); err != nil {
@@ -233,7 +233,8 @@ func (a *Admin) AlterConfigs(ctx context.Context, changes []controller.ConfigCha
 		}
 		errs[i] = alter(ch)
 	}
-	// A request can move a retention between a topic and the cluster default, in either order.
+	// Retry the policy violations, because a request may move a retention setting between a topic
+	// and the cluster default, and may list the two resources in either order.
 	for i, ch := range changes {
 		if len(changes) > 1 && errors.As(errs[i], new(*controller.PolicyError)) {
 			errs[i] = alter(ch)

@@ -1,14 +1,19 @@
-// Package cluster connects this node to its cluster. It has three parts. Member keeps this broker
-// registered and alive. The controller loop acts while this node leads the metadata log. Admin
-// makes the changes that users ask for, on any broker.
+// Package cluster connects a broker to its cluster. It has three parts, which the file names
+// reflect:
 //
-// Package controller makes each decision on the current image, and this package proposes it to the
-// metadata log. After a conflict with a concurrent change it decides again.
+//   - Member (member*.go) keeps this broker registered, sends heartbeats, holds the leadership
+//     Lease and proposes ISR changes.
+//   - The controller loop (controller_*.go) runs while this broker leads the metadata log. It
+//     fences dead brokers, elects partition leaders and adjusts the voters.
+//   - Admin (admin*.go) implements administrative operations, on any broker.
 //
-// All three parts propose through one retrying layer, so a change behaves the same on every broker.
+// The decisions themselves are functions of the current metadata image, in package controller. This
+// package proposes the resulting commands to the metadata log. If a command conflicts with a
+// concurrent change, the decision is made again on the newer image. All three parts share this
+// retry logic (metadataLog), so a change behaves the same on every broker.
 //
-// An impaired broker is not fenced. That would also stop the partitions that have no other replica,
-// and would hide the cause. See package impairment.
+// An impaired broker is not fenced, because fencing would also stop the partitions that have no
+// other replica, and would hide the cause. Work is moved away from it instead; see impairment.State.
 package cluster
 
 import (
@@ -48,14 +53,15 @@ type Options struct {
 	Registry  prometheus.Registerer // nil: metrics are not registered
 	Random    io.Reader             // nil: crypto/rand
 
-	// Peers connects this broker to the others. If it is nil, the broker runs alone and is its own
-	// controller.
+	// Peers connects this broker to the others. If it is nil, the broker is standalone and is its
+	// own controller.
 	Peers Peers
-	// Startup holds the ids of this start of the process and of earlier starts, as the log directories
-	// record them. With the zero value, the broker cannot prove that its logs have lost no records.
+	// Startup holds the ids of this startup and of earlier ones, as recorded in the log
+	// directories. With the zero value, the broker has no evidence that its logs are complete.
 	Startup Startup
-	// Completeness returns the log directories' evidence that their logs have lost no records since the last
-	// run. Register calls it, after log recovery. If it is nil, Start.Completeness is used.
+	// Completeness returns the log directories' evidence that their logs have lost no records since
+	// the last run. Register calls it after log recovery. If it is nil, Startup.Completeness is
+	// used.
 	Completeness func() metadata.LogCompleteness
 	// CannotWrite reports that a log directory is full or stalled. It must not block. If it is nil,
 	// the directories always count as writable.
@@ -63,30 +69,31 @@ type Options struct {
 	// MetadataProblem returns why this broker cannot write the metadata log. If it is nil,
 	// Quorum.WriteProblem is used.
 	MetadataProblem func() error
-	// MeasureSync returns how long a small write takes to reach the slowest disk, and Load the bytes
-	// of records that this broker has handled. Either may be nil.
+	// MeasureSync returns how long a small write takes to reach the slowest disk. Load returns the
+	// bytes of records that this broker has handled. Either may be nil.
 	MeasureSync func() time.Duration
 	Load        func() impairment.Load
 	// SyncOverdue reports whether a disk is behind with the syncs of its logs. It may be nil.
 	SyncOverdue func() bool
-	// PeerDefaults returns the other brokers' defaults, and WrongClocks is expiry.State.WrongClocks. Both
-	// may be nil.
+	// PeerDefaults returns the other brokers' default settings, and WrongClocks is
+	// expiry.State.WrongClocks. Both may be nil.
 	PeerDefaults expiry.DefaultsSource
 	WrongClocks  func() map[metadata.BrokerID]time.Duration
-	// MissingRecords reports, after log recovery, whether a log lacks records that another replica may have.
-	// MarkBehind is replica.Set.MarkBehind. Either may be nil.
+	// MissingRecords reports, after log recovery, whether a log is missing records that another
+	// replica may have. MarkBehind is replica.Set.MarkBehind. Either may be nil.
 	MissingRecords func() bool
 	MarkBehind     func(topic uuid.UUID, partition int32) error
-	// ConfirmStartup records in the log directories that this start of the process is registered in the
-	// metadata log. It may be nil.
+	// ConfirmStartup records in the log directories that this startup is registered in the metadata
+	// log. It may be nil.
 	ConfirmStartup func() error
 	// LogEnd returns where a local replica's log ends, for elections by the longest log. If it is
 	// nil, this broker reports no logs.
 	LogEnd LogEnd
-	// HandOver precedes planned changes of leader. If it is nil, they do not wait.
+	// HandOver runs before each planned leader change. If it is nil, those changes do not wait for
+	// the successor to catch up.
 	HandOver HandOverFunc
-	// AwaitApplied waits until this broker's partitions have taken the roles that the image with the
-	// given index assigns.
+	// AwaitApplied waits until this broker's partitions have assumed the roles that the image with
+	// the given index assigns.
 	AwaitApplied func(ctx context.Context, index uint64) error
 	// Mono is the monotonic clock that detects process pauses; nil: time.Now.
 	Mono func() time.Time

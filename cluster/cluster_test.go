@@ -22,7 +22,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// singleBroker is a cluster of one with everything running.
+// singleBroker is a running cluster of one broker.
 type singleBroker struct {
 	*Cluster
 	quorum *quorum.Quorum
@@ -240,7 +240,8 @@ func TestAlterConfigsReturnsResultPerResource(t *testing.T) {
 	}
 }
 
-// TestConcurrentConfigAppendsAreAllApplied: each is decided on the outcome of another one, or decided again.
+// Each append is either decided on the result of the previous one, or conflicts and is decided
+// again.
 func TestConcurrentConfigAppendsAreAllApplied(t *testing.T) {
 	r := registered(t, "", Options{})
 	r.create(t, "t")
@@ -298,7 +299,7 @@ func TestAutoCreateQueueIsBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = q.Close() }()
-	c, err := New(Options{Quorum: q, BrokerID: 1, Registry: registry}) // does not run: nothing is taken
+	c, err := New(Options{Quorum: q, BrokerID: 1, Registry: registry}) // not running, so nothing is dequeued
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -347,7 +348,7 @@ func TestProducerIDsAreUnique(t *testing.T) {
 	}
 }
 
-// TestProducerIDBlocksArePrefetched: who asks slowly never waits for the metadata log.
+// A caller that requests ids slowly never waits for the metadata log.
 func TestProducerIDBlocksArePrefetched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := registered(t, "", Options{})
@@ -372,8 +373,8 @@ func TestProducerIDNeedsARegisteredBroker(t *testing.T) {
 	}
 }
 
-// TestRetryAfterLostResponseSucceeds: the first attempt came through, its answer did not; the second one is refused by its
-// precondition, and that is success.
+// The first attempt is applied, but its response is lost. The retry fails its precondition, which
+// must count as success.
 func TestRetryAfterLostResponseSucceeds(t *testing.T) {
 	r := registered(t, "", Options{})
 	old := r.create(t, "old")[0]
@@ -422,7 +423,7 @@ func TestFarthestBehindFindsLargestMetadataLag(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	at := map[metadata.BrokerID]uint64{1: 5, 2: 99_990, 3: 40_000, 4: 7} // 1 is the controller, 4 fenced, 5 was not heard
+	at := map[metadata.BrokerID]uint64{1: 5, 2: 99_990, 3: 40_000, 4: 7} // 1 is the controller, 4 is fenced, 5 sent no heartbeat
 	of := func(id metadata.BrokerID) brokerProgress {
 		if index, ok := at[id]; ok {
 			return brokerProgress{index: index, at: time.Now()}
@@ -433,7 +434,7 @@ func TestFarthestBehindFindsLargestMetadataLag(t *testing.T) {
 		t.Errorf("broker %d is %d behind", id, behind)
 	}
 	at[3] = 100_000
-	at[2] = 100_001 // heard of after the image was read
+	at[2] = 100_001 // reported after the image was read
 	if id, behind := farthestBehind(im, 1, of); id != metadata.NoBroker || behind != 0 {
 		t.Errorf("broker %d is %d behind", id, behind)
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 )
 
-// Balancer carries out karst.balance=auto. A higher layer implements it, because it needs the sizes
-// of partitions and disks, which this package does not know.
+// Balancer implements karst.balance=auto. A higher layer provides it, because it needs the sizes of
+// partitions and disks, which this package does not know.
 type Balancer interface {
 	// Step is called by the controller once a second while balancing is on, one call at a time.
 	// first is set in the first call after a change of controller or after balancing was switched

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// The controller checks liveness every suspectCheckInterval while some broker is silent,
-	// otherwise every idleCheckInterval. A process exit triggers a check at once.
+	// The controller checks liveness every suspectCheckInterval while some broker is silent, and
+	// otherwise every idleCheckInterval. A process exit triggers an immediate check.
 	suspectCheckInterval = 25 * time.Millisecond
 	idleCheckInterval    = tickInterval
 )
@@ -49,7 +49,7 @@ func (t *controllerTerm) checkLiveness(ctx context.Context) (suspect bool) {
 	brokers := t.quorum.Image().Brokers()
 	self := metadata.Member{Broker: t.log.self, Incarnation: t.member.Incarnation()}
 	dead := t.liveness.checkBrokers(now, brokers, self)
-	if len(dead) > 0 && !busy { // otherwise a later check repeats the verdicts that still hold
+	if len(dead) > 0 && !busy { // if busy, a later check finds the brokers that are still dead
 		done := make(chan struct{})
 		t.fencing.Store(&done)
 		t.work.Go(func() {
@@ -63,8 +63,8 @@ func (t *controllerTerm) checkLiveness(ctx context.Context) (suspect bool) {
 	return t.pingSilent(ctx, brokers, now) || len(dead) > 0
 }
 
-// fence fences brokers that have failed together, and moves their partitions. repairPartitions
-// makes up for changes that conflict with concurrent ones or fail.
+// fence fences brokers that have failed together, and moves their partitions to other brokers. If a
+// change fails or conflicts with a concurrent one, repairPartitions corrects the partition later.
 func (t *controllerTerm) fence(ctx context.Context, dead []controller.FenceDecision) {
 	fences, rest := t.log.view().FenceAll(dead)
 	var cmds []metadata.Command
@@ -137,7 +137,8 @@ func (t *controllerTerm) endPing(id metadata.BrokerID) {
 }
 
 // ping sends a heartbeat from the controller to a silent broker. It first checks whether the
-// broker's machine is there, because a stalled process gets more time than a lost machine.
+// broker's port accepts connections, because a stalled process gets a longer timeout than an
+// unreachable machine.
 func (t *controllerTerm) ping(ctx context.Context, m metadata.Member) {
 	probe, cancel := context.WithTimeout(ctx, controller.ProbeTimeout)
 	defer cancel()

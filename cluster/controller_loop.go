@@ -29,7 +29,7 @@ const (
 
 // controllerLoop does the controller's work while this node leads the metadata log: it fences dead
 // brokers, elects leaders and changes the quorum. It exists on every broker, since any broker may
-// become the controller. What must not outlive one term is in controllerTerm.
+// become the controller. State that is valid for only one term is in controllerTerm.
 type controllerLoop struct {
 	log            *metadataLog
 	quorum         *quorum.Quorum
@@ -134,7 +134,7 @@ func (c *controllerLoop) forwardMetadataChanges(ctx context.Context, changes cha
 		if err != nil {
 			return
 		}
-		if d.IsEmpty() { // a refused command changes nothing, and must not trigger another repair
+		if d.IsEmpty() { // a rejected command changes nothing, and must not trigger another repair
 			continue
 		}
 		select {
@@ -145,10 +145,10 @@ func (c *controllerLoop) forwardMetadataChanges(ctx context.Context, changes cha
 	}
 }
 
-// controllerTerm is one term as controller. The goroutine of runTerm calls its methods, and owns
-// the fields that are not synchronized. It never waits for a single broker, so electLongestLogs
-// runs in the background. runFailureDetector, runImpairmentDetector and runPlannedChanges have their own
-// goroutines.
+// controllerTerm holds the state of one term as controller. The goroutine of runTerm calls its
+// methods, and owns the fields that are not synchronized. That goroutine must never wait for an
+// individual broker, so electLongestLogs runs in the background. runFailureDetector,
+// runImpairmentDetector and runPlannedChanges have their own goroutines.
 type controllerTerm struct {
 	*controllerLoop
 	term                           uint64
@@ -160,7 +160,7 @@ type controllerTerm struct {
 	offsetsRemovals, shareRemovals replicaRemovalTracker
 	registryRemovals               replicaRemovalTracker
 	lastLagWarning                 time.Time // last warning about metadata lag
-	leaderless                     bool      // some partition may need an election by the logs
+	leaderless                     bool      // some partition may need an election by longest log
 	recoverableSince               map[controller.TopicPartition]time.Time
 	recovering, balancing          atomic.Bool
 	repairFailed                   bool            // the changes of a repair may not have been applied

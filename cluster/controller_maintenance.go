@@ -11,9 +11,10 @@ import (
 )
 
 const (
-	// rebalanceInterval is how often the controller looks for leaderships to return to their
-	// preferred brokers. It moves them in rounds of maxElectionsPerRound, or of 1/electionRoundDivisor of the partitions in
-	// a large cluster. Each round starts when the previous one has been applied.
+	// rebalanceInterval is how often the controller looks for partitions whose leader is not the
+	// preferred replica. It runs the elections in rounds of maxElectionsPerRound, or of
+	// 1/electionRoundDivisor of the partitions in a large cluster. Each round starts when the
+	// previous one has been applied.
 	rebalanceInterval    = 5 * time.Second
 	maxElectionsPerRound = 500
 	electionRoundDivisor = 10
@@ -25,8 +26,8 @@ const (
 	warnInterval = time.Minute
 )
 
-// runMaintenance does the background work: preferred leaders, replicas of internal topics, voters,
-// partitions to recover.
+// runMaintenance does the controller's periodic work, such as electing preferred leaders, adding
+// replicas to internal topics, adjusting the voters and recovering leaderless partitions.
 func (t *controllerTerm) runMaintenance(ctx context.Context) {
 	now := t.mono()
 	t.trackBrokerStates(now)
@@ -100,7 +101,7 @@ func (t *controllerTerm) trackBrokerStates(now time.Time) {
 		}
 		delete(out, b.ID)
 	}
-	// An impaired broker must work for a while before it leads again or replaces a voter.
+	// An impaired broker must be healthy for a while before it leads again or replaces a voter.
 	maps.DeleteFunc(t.activeSince, func(id metadata.BrokerID, _ time.Time) bool { return t.member.Impaired().Avoids(id) })
 	for _, times := range []map[metadata.BrokerID]time.Time{t.activeSince, t.fencedSince} {
 		maps.DeleteFunc(times, func(id metadata.BrokerID, _ time.Time) bool { return !seen[id] })
@@ -125,9 +126,9 @@ func (t *controllerTerm) raiseReplication(ctx context.Context, now time.Time) {
 	t.addTopicReplicas(ctx, metadata.ShareStateTopic, min(int(t.config.Share.ReplicationFactor), brokers))
 }
 
-// replicaRemovalTracker notices when a partition of a topic loses a replica. An operator removes a
-// replica to have it copied anew. If the controller added the replica again at once, its broker
-// might never see the removal and would keep the old log.
+// replicaRemovalTracker detects that a replica was removed from a partition of a topic. An operator
+// removes a replica in order to rebuild it. If the controller added the replica again immediately,
+// its broker might never see the removal and would keep the old log.
 type replicaRemovalTracker struct {
 	seen  *metadata.Topic
 	until time.Time

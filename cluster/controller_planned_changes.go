@@ -41,8 +41,8 @@ func (t *controllerTerm) runPlannedChanges(ctx context.Context) {
 	}
 }
 
-// makePlannedRepairs makes the repairs that repairPartitions leaves out, and reports whether some
-// must be retried.
+// makePlannedRepairs makes the repairs that repairPartitions omits because they need a handover. It
+// reports whether some must be retried.
 func (t *controllerTerm) makePlannedRepairs(ctx context.Context) (retry bool) {
 	v := t.log.view()
 	var draining, reassigned []metadata.PartitionChange
@@ -82,7 +82,8 @@ func (m *Member) ProposeOptional(ctx context.Context, cmd metadata.Command) (app
 	return err == nil, err
 }
 
-// isPostponed reports whether an automatic change was left to a later decision.
+// isPostponed reports whether err means that an automatic change was not made, and should be
+// decided again later.
 func isPostponed(err error) bool {
 	return needsNewDecision(err) || errors.As(err, new(*controller.HandoverError))
 }
@@ -91,8 +92,9 @@ func isPostponed(err error) bool {
 // writes with acks=1.
 var handoverBackoff = timeutil.Backoff{First: rebalanceInterval, Max: 5 * time.Minute}
 
-// postponedChanges has the automatic leader changes whose handovers have failed. An entry ends with
-// its partition epoch, so a successor that rejoins the ISR gets a new attempt immediately.
+// postponedChanges tracks the automatic leader changes whose handovers have failed. An entry
+// expires when the partition epoch changes, so a successor that rejoins the ISR gets a new attempt
+// immediately.
 type postponedChanges struct {
 	mu      sync.Mutex
 	retries map[controller.Handover]handoverRetry

@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// recoverLeaderless elects leaders by the replicas' logs, where the metadata names no replica that
-// may lead. That is so after a power cut, or after the loss of a disk.
+// recoverLeaderless elects leaders by comparing the replicas' logs, for partitions where the
+// metadata has no eligible replica. That happens after a power loss or the loss of a disk.
 func (t *controllerTerm) recoverLeaderless(ctx context.Context) {
 	if !t.leaderless || !t.recovering.CompareAndSwap(false, true) {
 		return
@@ -46,7 +46,8 @@ func (t *controllerTerm) recoverLeaderless(ctx context.Context) {
 	})
 }
 
-// electLongestLogs elects the replicas with the best logs, where controller.View.Recover can.
+// electLongestLogs collects the log ends of the given partitions, and elects a leader for each one
+// for which controller.View.Recover finds a candidate.
 func (t *controllerTerm) electLongestLogs(ctx context.Context, v controller.View, lost []controller.TopicPartition,
 	since map[controller.TopicPartition]time.Time,
 ) {
@@ -81,11 +82,12 @@ func (t *controllerTerm) electLongestLogs(ctx context.Context, v controller.View
 	t.alterPartitions(ctx, unplanned, changes)
 }
 
-// CountDataLoss counts a partition that this broker leads although its log lacks records.
+// CountDataLoss counts, as an unclean election, a partition that this broker leads although its log
+// is missing records.
 func (m *Member) CountDataLoss() { m.metrics.unclean.Inc() }
 
-// collectLogEnds asks the replicas of partitions where their logs end, unless a leader has a
-// follower in sync.
+// collectLogEnds asks the replicas of partitions where their logs end. It skips partitions that
+// have a leader and an in-sync follower.
 func (m *Member) collectLogEnds(ctx context.Context, im *metadata.Image, of []controller.TopicPartition,
 ) map[controller.TopicPartition][]controller.LogEnd {
 	return m.queryReplicas(ctx, im, of, false, func(_ controller.TopicPartition, p *metadata.Partition) []metadata.BrokerID {
@@ -96,8 +98,8 @@ func (m *Member) collectLogEnds(ctx context.Context, im *metadata.Image, of []co
 	})
 }
 
-// markBehind gives incomplete.ElectedOutOfSync to the logs that are about to be elected. It returns those that have
-// the mark.
+// markBehind sets incomplete.ElectedOutOfSync on the logs that are about to be elected. It returns the log ends of
+// those that were marked.
 func (m *Member) markBehind(ctx context.Context, im *metadata.Image, leaders map[controller.TopicPartition]metadata.BrokerID,
 ) map[controller.TopicPartition][]controller.LogEnd {
 	leader := func(of controller.TopicPartition, _ *metadata.Partition) []metadata.BrokerID {

@@ -8,11 +8,11 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// TestLongestLogIsElectedWhenNoLogIsKnownComplete: power failed everywhere.
+// All brokers have lost power.
 func TestLongestLogIsElectedWhenNoLogIsKnownComplete(t *testing.T) {
 	s := startCluster(t, 3)
 	s.topic(s.members[0], all...)
-	for _, m := range s.members { // before any of them is asked
+	for _, m := range s.members { // before any of them is queried
 		for i := range all {
 			m.ends[int32(i)] = int64(10 + 5*((i+int(m.id))%3))
 		}
@@ -32,7 +32,8 @@ func TestLongestLogIsElectedWhenNoLogIsKnownComplete(t *testing.T) {
 	}
 }
 
-// registerUnverified registers each broker without proof, as if it had been started again; the processes go on.
+// registerUnverified registers each broker without evidence that its logs are complete, as if it
+// had restarted. The processes keep running.
 func (s *testCluster) registerUnverified() {
 	s.t.Helper()
 	var cmds []metadata.Command
@@ -52,8 +53,8 @@ func (s *testCluster) registerUnverified() {
 	}
 }
 
-// TestBrokerThatHangsDuringLogEndQueryIsFenced: after a power cut, one hangs that is to say how long its logs are. The
-// controller goes on looking who lives meanwhile.
+// After a power loss, a broker hangs while the controller queries its log ends. The controller's
+// failure detection must continue meanwhile.
 func TestBrokerThatHangsDuringLogEndQueryIsFenced(t *testing.T) {
 	s := startCluster(t, 3)
 	s.topic(s.members[0], all...)
@@ -63,7 +64,7 @@ func TestBrokerThatHangsDuringLogEndQueryIsFenced(t *testing.T) {
 	victim.hangs.Store(&end)
 	s.registerUnverified()
 	victim.mu.Lock()
-	victim.mu.incarnation = uuid.UUID{} // so that it says nothing
+	victim.mu.incarnation = uuid.UUID{} // so that it sends no heartbeats
 	victim.mu.Unlock()
 	s.until(s.other(victim), "it fenced", func(im *metadata.Image) bool { return fenced(im, victim.id) })
 }

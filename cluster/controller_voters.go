@@ -17,8 +17,8 @@ const (
 	maxVoterSteps = 8
 )
 
-// checkMajorityWithout refuses to remove a live voter that the majority needs. Raft would adopt the
-// smaller configuration, and could then commit nothing until a dead voter returned.
+// checkMajorityWithout rejects the removal of a live voter that the majority needs. Raft would
+// adopt the smaller configuration, and could then commit nothing until a dead voter returned.
 func (a *Admin) checkMajorityWithout(id metadata.BrokerID) error {
 	servers, _ := a.log.quorum.Servers()
 	voters, live, needed := 0, 0, false
@@ -63,9 +63,9 @@ func (t *controllerTerm) removeQueuedServers(ctx context.Context) {
 	}
 }
 
-// adjustVoters adjusts the set of voters. It makes the single changes without a pause, because an
-// intermediate state, such as an even number of voters, is worse than the initial and the final
-// state.
+// adjustVoters adjusts the set of voters. It makes the individual changes back to back, because an
+// intermediate state, such as an even number of voters, is worse than both the initial and the
+// final state.
 func (t *controllerTerm) adjustVoters(ctx context.Context, now time.Time) {
 	for range maxVoterSteps {
 		if !t.changeOneVoter(ctx, now) {

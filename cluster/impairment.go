@@ -14,22 +14,22 @@ import (
 )
 
 const (
-	// impairmentStateTTL is how long the controller's verdict counts as fresh.
+	// impairmentStateTTL is how long the impairment state from the controller counts as fresh.
 	impairmentStateTTL = 3 * time.Second
-	// transferRetryInterval separates the attempts to hand the controller's role over, during each of which
-	// the metadata log takes no entries.
+	// transferRetryInterval is the time between attempts to transfer the controller role. The
+	// metadata log accepts no entries during an attempt.
 	transferRetryInterval = 2 * time.Second
 )
 
-// impairments runs package impairment on this broker.
+// impairments holds this broker's state for the detection of impaired brokers and network links.
 type impairments struct {
 	state   atomic.Pointer[impairment.State] // never nil
-	changed chan struct{}                    // capacity 1: the verdict asks for other steps
+	changed chan struct{}                    // capacity 1: the new state requires different actions
 	mu      struct {
 		sync.Mutex
 		observer  impairment.Observer
 		detector  *impairment.Detector
-		updatedAt time.Time // when state was last renewed
+		updatedAt time.Time // when state was last updated
 	}
 }
 
@@ -40,11 +40,12 @@ func newImpairments() *impairments {
 	return s
 }
 
-// Impaired returns the controller's last verdict on brokers and links. It takes no lock.
+// Impaired returns the impaired brokers and network links, as the controller last determined them.
+// It takes no lock.
 func (m *Member) Impaired() *impairment.State { return m.log.impairments.state.Load() }
 
-// Impairments is Impaired for reports. fresh is false if this broker has not heard from a
-// controller for some seconds, so that the present state is unknown.
+// Impairments is like Impaired, but for status reports. fresh is false if this broker has not heard
+// from a controller for impairmentStateTTL, in which case the current state is unknown.
 func (m *Member) Impairments() (s impairment.State, fresh bool) {
 	x := m.log.impairments
 	x.mu.Lock()
@@ -72,7 +73,8 @@ func (m *Member) ownReport() (r impairment.Report) {
 	return r
 }
 
-// recordReport passes the report of a registered process to the Judge.
+// recordReport passes a broker's measurements to the impairment detector, if they come from its
+// registered incarnation.
 func (m *Member) recordReport(from metadata.Member, r impairment.Report) {
 	x := m.log.impairments
 	x.mu.Lock()
@@ -82,8 +84,8 @@ func (m *Member) recordReport(from metadata.Member, r impairment.Report) {
 	}
 }
 
-// adoptImpairments stores the verdict of another broker that is the controller. Every broker needs it,
-// because each one chooses leaders, places new partitions and admits followers.
+// adoptImpairments stores the impairment state that the controller has sent. Every broker needs it,
+// because each one chooses leaders, places new partitions and admits followers to ISRs.
 func (m *Member) adoptImpairments(s impairment.State) {
 	x := m.log.impairments
 	x.mu.Lock()
@@ -93,8 +95,9 @@ func (m *Member) adoptImpairments(s impairment.State) {
 	x.state.Store(&s)
 }
 
-// runImpairmentDetector renews the verdict until the term ends. It has a goroutine of its own, because a
-// controller with a slow disk must find that out while its proposals wait.
+// runImpairmentDetector updates the impairment state until the term ends. It has its own goroutine,
+// because a controller must be able to detect that its own disk is slow while its proposals are
+// blocked.
 func (t *controllerTerm) runImpairmentDetector(ctx context.Context) {
 	var transferring atomic.Bool
 	for timeutil.Sleep(ctx.Done(), timeutil.UntilTick(time.Now(), impairment.TickInterval)) && t.leadsInTerm(t.term) {

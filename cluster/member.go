@@ -19,8 +19,8 @@ import (
 )
 
 // Member manages this broker's membership of the cluster. It registers the broker, sends and
-// answers heartbeats, holds the Lease, hands out producer ids and proposes the ISRs of the
-// partitions that this broker leads. ProducerID needs Cluster.Run.
+// responds to heartbeats, holds the Lease, assigns producer ids and proposes the ISRs of the
+// partitions that this broker leads. ProducerID requires Cluster.Run.
 type Member struct {
 	o        Options
 	log      *metadataLog
@@ -32,7 +32,8 @@ type Member struct {
 	metrics  *metrics
 	// postponed is shared by the controller and the balancer.
 	postponed postponedChanges
-	// probedController has answered a probe as the controller since the last heartbeat; or nil.
+	// probedController is the broker that has responded to a probe as the controller since the last
+	// heartbeat, or nil.
 	probedController atomic.Pointer[metadata.BrokerID]
 
 	mu struct {
@@ -60,33 +61,36 @@ func newMember(o Options, lease *Lease, counts *metrics) *Member {
 // Peers calls the other brokers' cluster ports. *transport.Transport implements it.
 type Peers interface {
 	wire.Caller
-	// CallUrgent is Call on a connection of its own. Listens reports whether a broker's port accepts
-	// connections, whether or not its process runs.
+	// CallUrgent is Call on a separate connection. IsListening reports whether a broker's port
+	// accepts connections, even if its process is stalled.
 	CallUrgent(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error)
 	IsListening(ctx context.Context, id metadata.BrokerID) bool
-	// Probe is Call on yet another connection. resent reports that a packet had to be sent again.
+	// Probe is Call on a third connection. resent reports that TCP had to retransmit a packet.
 	Probe(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (a kmsg.Response, resent bool, err error)
-	// KeepConnected sets the brokers to stay connected to. OnProcessExit adds a callback for processes that have exited.
+	// KeepConnected sets the brokers to stay connected to. OnProcessExit adds a callback for
+	// processes that have exited.
 	KeepConnected(ids []metadata.BrokerID)
 	OnProcessExit(f func(id metadata.BrokerID, incarnation uuid.UUID))
-	// Disconnect ends all connections with a process that another one has replaced.
+	// Disconnect closes all connections with a process that a newer incarnation has replaced.
 	Disconnect(old metadata.Member)
-	// LevelOf returns the cluster level that a process reported in its handshake. SetLevelCheck sets
-	// the function that refuses peers by their level.
+	// LevelOf returns the cluster level that a process reported in its handshake. SetLevelCheck
+	// sets the function that rejects peers by their level.
 	LevelOf(m metadata.Member) metadata.Level
 	SetLevelCheck(admit func(peer metadata.Member, supports metadata.Level) error)
 }
 
-// Startup describes this start of the process and earlier ones, as recorded in the log directories.
+// Startup describes this startup of the process and earlier ones, as recorded in the log
+// directories.
 type Startup struct {
-	Incarnation  uuid.UUID   // the start id written into the directories for this start
-	StartupIDs   []uuid.UUID // the id of the last registered start and of all later starts, including this one
+	Incarnation  uuid.UUID   // the id of this startup, as written to the directories
+	StartupIDs   []uuid.UUID // the last registered startup and all later ones, including this one
 	Completeness metadata.LogCompleteness
-	IntactSince  uint64            // Member.IntactSince of the last start
-	Synced       durability.Topics // the topics that the last registered start stored as synced
+	IntactSince  uint64            // Member.IntactSince of the previous run
+	Synced       durability.Topics // the topics that the last registered run stored as synced
 }
 
-// LogEnd describes the log of a local replica; false if nothing is known about it yet.
+// LogEnd returns where the log of a local replica ends, or false if nothing is known about that log
+// yet.
 type LogEnd func(topic uuid.UUID, partition int32) (controller.LogEnd, bool)
 
 // isSingleBroker reports whether the broker has no cluster port. Such a broker is its own
@@ -113,9 +117,10 @@ func (e *ForeignClusterError) Error() string {
 // registerTimeout is how long Register waits for another process with this broker's id to be fenced.
 const registerTimeout = 10 * time.Second
 
-// Register records this broker's listeners, rack and incarnation in the metadata log. The incarnation is random unless b or
-// Options.Start has one. The first broker also sets the cluster id. Register waits for a quorum leader, and up to registerTimeout
-// while another process has this broker's id (*metadata.BrokerInUseError).
+// Register records this broker's listeners, rack and incarnation in the metadata log. The
+// incarnation is random unless b or Options.Startup has one. The first broker also sets the cluster
+// id. Register waits for a quorum leader, and for up to registerTimeout while another process has
+// this broker's id (*metadata.BrokerInUseError).
 func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
 	cmd, err := m.registration(b)
 	if err != nil {
@@ -152,8 +157,8 @@ func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
 	return nil
 }
 
-// recordRegistration lets the heartbeats and runMembership begin. complete says that the logs have
-// lost no committed record since the last start.
+// recordRegistration enables the heartbeats and runMembership. complete indicates that the logs
+// have lost no committed record since the previous startup.
 func (m *Member) recordRegistration(cmd metadata.RegisterBroker, complete bool) {
 	m.mu.Lock()
 	m.mu.incarnation, m.mu.registered = cmd.Broker.Incarnation, &cmd
@@ -214,7 +219,7 @@ func (m *Member) register(ctx context.Context, cmd metadata.RegisterBroker) erro
 	return nil
 }
 
-// Incarnation identifies this start of the process. It is zero before Register.
+// Incarnation identifies this run of the process. It is zero before Register.
 func (m *Member) Incarnation() uuid.UUID {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -222,8 +227,8 @@ func (m *Member) Incarnation() uuid.UUID {
 }
 
 // IntactSince returns the index of the metadata log at which this broker last registered without
-// proof that its logs are complete, as after a power loss with karst.durability=cache. It is 0 if
-// that has never happened.
+// evidence that its logs are complete, as happens after a power loss with karst.durability=cache.
+// It is 0 if that has never happened.
 func (m *Member) IntactSince() (index uint64, registered bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// SupportedLevels returns the highest cluster level that each member supports, as far as this broker knows.
-// A Raft server counts as a member even before its broker registers.
+// SupportedLevels returns the highest cluster level that each member supports, as far as this
+// broker knows. A Raft server counts as a member even before its broker registers.
 func (m *Member) SupportedLevels() metadata.LevelSupport {
 	s := metadata.LevelSupport{}
 	servers, _ := m.o.Quorum.Servers()
@@ -30,7 +30,8 @@ func (m *Member) checkPeerLevel(peer metadata.Member, supports metadata.Level) e
 	return m.Image().CheckPeer(peer.Broker, supports)
 }
 
-// storeMinLevel raises the stored level of a cluster that an older release has left.
+// storeMinLevel raises the stored cluster level to metadata.MinLevel if an older release has stored
+// a lower one.
 func (t *controllerTerm) storeMinLevel(ctx context.Context) {
 	t.proposeInTerm(ctx, t.quorum.Image().StoreMinLevel())
 }

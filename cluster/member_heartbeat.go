@@ -39,9 +39,9 @@ func (e *ReplacedError) Error() string {
 }
 
 // runHeartbeats sends periodic heartbeats to the controller. During an election it keeps sending
-// them to the previous controller. If this broker wins, it then knows whether that controller hangs
-// or has only lost its term. Raft cannot tell a broker behind a closed port of a new controller, so
-// that one learns of it from its probes.
+// them to the previous controller, so that this broker, if it wins, knows whether that controller
+// hangs or has only lost its term. If this broker's cluster port is blocked, Raft cannot notify it
+// of a new controller, so it uses the one that its probes have found.
 func (m *Member) runHeartbeats(ctx context.Context) error {
 	leader := m.o.BrokerID
 	timer := time.NewTimer(timeutil.UntilTick(time.Now(), heartbeatInterval))
@@ -84,8 +84,8 @@ func (m *Member) runHeartbeats(ctx context.Context) error {
 }
 
 // recordControllerContact records a message from a controller that has applied the metadata log up
-// to index. That shows this broker to be in touch only if it gets the log too, which comes over
-// connections that the controller opens.
+// to index. The message counts as contact only if this broker also keeps up with the log, because
+// the log arrives over other connections, which the controller opens.
 func (m *Member) recordControllerContact(index uint64) {
 	_, known := m.Leader()
 	m.observe(func(o *impairment.Observer, now time.Time) {
@@ -141,7 +141,7 @@ func (m *Member) serveHeartbeat(call *protocol.Call, q *wire.PbHeartbeat) {
 	case a.GetLeads():
 		a.Index = m.Image().Index()
 		a.Verdict = wire.EncodeImpairments(m.Impaired(), m.o.Mono())
-	case q.GetVerdict() != nil: // the controller's ping stands in for heartbeats that do not reach it
+	case q.GetVerdict() != nil: // the controller's ping substitutes for heartbeats that do not reach it
 		m.recordControllerContact(q.GetIndex())
 		m.adoptImpairments(q.GetVerdict().Decode(metadata.BrokerID(q.GetBroker()), m.o.Mono()))
 		a.Measured = wire.EncodeReport(m.ownReport())
@@ -178,8 +178,8 @@ func (m *Member) compareChecksum(id metadata.BrokerID, q *wire.PbHeartbeat, own 
 	return others > 1 && outvoted
 }
 
-// ObserveGossip records whether gossip considers a broker's process alive. Gossip never fences a
-// broker by itself; it only shortens the controller's timeout.
+// ObserveGossip records whether gossip considers a broker's process alive. Gossip alone never
+// fences a broker; it only shortens the controller's timeout.
 func (m *Member) ObserveGossip(id metadata.BrokerID, incarnation uuid.UUID, alive bool) {
 	m.liveness.recordGossipState(metadata.Member{Broker: id, Incarnation: incarnation}, alive, m.o.Mono())
 }

@@ -46,8 +46,8 @@ func (m *Member) ChangeISR(ctx context.Context, changes []controller.ISRChange) 
 	return errs
 }
 
-// markSuccessors gives incomplete.ElectedOutOfSync to the successors that were not in sync. It returns the indexes
-// of the changes for which that has failed.
+// markSuccessors sets incomplete.ElectedOutOfSync on the logs of successors that were not in sync. It returns the
+// indexes of the changes for which that has failed.
 func (m *Member) markSuccessors(ctx context.Context, v controller.View, changes []controller.ISRChange) map[int]bool {
 	self := metadata.Member{Broker: m.o.BrokerID}
 	behind, index := map[controller.TopicPartition]metadata.BrokerID{}, map[controller.TopicPartition]int{}
@@ -70,7 +70,7 @@ func (m *Member) markSuccessors(ctx context.Context, v controller.View, changes 
 }
 
 // epochsChanged reports whether a partition has changed since the proposal, in which case the
-// proposal was either applied or never will be. This identifies the refused changes of a batched
+// proposal was either applied or never will be. This identifies the rejected changes of a batched
 // command.
 func epochsChanged(im *metadata.Image, ch *controller.ISRChange) bool {
 	t, ok := im.TopicByID(ch.TopicID)
@@ -81,8 +81,8 @@ func epochsChanged(im *metadata.Image, ch *controller.ISRChange) bool {
 	return p.PartitionEpoch != ch.PartitionEpoch || p.LeaderEpoch != ch.LeaderEpoch
 }
 
-// Resign gives up this broker's ISR membership and leadership of partitions whose logs it cannot
-// serve any more, if another replica can take over.
+// Resign removes this broker as leader and ISR member of partitions whose logs it can no longer
+// serve, provided that another replica can take over.
 func (m *Member) Resign(ctx context.Context, partitions []controller.TopicPartition) error {
 	return m.log.proposeUntilDone(ctx, unplanned, func(v controller.View) []metadata.Command {
 		var changes []metadata.PartitionChange
@@ -103,8 +103,8 @@ func (m *Member) LeaveISR(ctx context.Context, partitions []controller.TopicPart
 	})
 }
 
-// TakeOver makes this broker the leader of partitions whose leaders, in the given epochs, lack
-// records that it has.
+// TakeOver makes this broker the leader of partitions whose leaders, in the given epochs, are
+// missing records that this broker has.
 func (m *Member) TakeOver(ctx context.Context, epochs map[controller.TopicPartition]metadata.LeaderEpoch) error {
 	return m.log.proposeUntilDone(ctx, unplanned, func(v controller.View) []metadata.Command {
 		var changes []metadata.PartitionChange

@@ -12,8 +12,8 @@ import (
 const (
 	// tickInterval is how often the lease records that the process runs.
 	tickInterval = 100 * time.Millisecond
-	// maxProcessPause is the longest process pause that keeps the lease. After a longer one the broker may
-	// have been fenced, and appends would make its logs diverge.
+	// maxProcessPause is the longest process pause that does not revoke the lease. After a longer
+	// one the broker may have been fenced, and appends would make its logs diverge.
 	maxProcessPause = 500 * time.Millisecond
 	// renewTimeout bounds one attempt to get the controller's confirmation.
 	renewTimeout = 5 * time.Second
@@ -33,7 +33,7 @@ type Lease struct {
 	resumed   atomic.Int64 // when the last pause was detected
 	confirmed atomic.Int64 // when the last successful barrier began
 	wanted    atomic.Int64 // a renewal must begin at or after this time
-	heard     atomic.Int64 // see LastControllerContact
+	heard     atomic.Int64 // last contact with a controller
 
 	pauses    atomic.Int64  // number of pauses detected
 	pausedFor atomic.Int64  // total length of the pauses in nanoseconds
@@ -86,7 +86,7 @@ func (l *Lease) timeOf(at int64) time.Time {
 	return l.begin.Add(time.Duration(at))
 }
 
-// recordPeerContact sets LastControllerContact to the present.
+// recordPeerContact records that this broker is in contact with a controller now.
 func (l *Lease) recordPeerContact() { l.heard.Store(l.now()) }
 
 // detectPause revokes the lease if the process was paused, and returns the time that it read. Only
@@ -98,7 +98,7 @@ func (l *Lease) detectPause() (now int64) {
 	l.revoking.Lock()
 	defer l.revoking.Unlock()
 	if pause := l.pauseBefore(now); pause > 0 {
-		l.resumed.Store(now) // stored first, so that whoever sees the new tick sees the pause
+		l.resumed.Store(now) // stored first, so that a reader of the new tick also sees the pause
 		l.lastTick.Store(now)
 		l.pausedFor.Add(pause)
 		l.pauses.Add(1)
@@ -164,7 +164,7 @@ func (m *Member) runLease(ctx context.Context) {
 	}
 }
 
-// pauseStats holds the number and total length of the process's pauses so far.
+// pauseStats holds the number and total duration of the process's pauses so far.
 type pauseStats struct {
 	at     time.Time
 	pauses int64

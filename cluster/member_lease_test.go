@@ -12,7 +12,7 @@ import (
 
 func cmpString(p metadata.Partition) string { return fmt.Sprintf("%+v", p) }
 
-// fakeClock is a clock that a test moves.
+// fakeClock is a clock that the test advances.
 type fakeClock struct{ now atomic.Int64 }
 
 func (h *fakeClock) mono() time.Time         { return time.Unix(0, h.now.Load()) }
@@ -32,7 +32,7 @@ func TestProcessPauseRevokesLease(t *testing.T) {
 	var h fakeClock
 	h.now.Store(1)
 	l := h.lease(true)
-	for range 20 { // a process that runs
+	for range 20 { // the process runs normally
 		h.advance(tickInterval)
 		if !valid(l) {
 			t.Fatal("not valid while the process runs")
@@ -57,7 +57,7 @@ func TestProcessPauseRevokesLease(t *testing.T) {
 	}
 }
 
-// TestPauseWhileRecordingTickIsDetected: the process stops after it has looked at the clock and before it has written that down.
+// The process is paused after it has read the clock, but before it has stored the time.
 func TestPauseWhileRecordingTickIsDetected(t *testing.T) {
 	var h fakeClock
 	h.now.Store(1)
@@ -78,7 +78,7 @@ func TestPauseWhileRecordingTickIsDetected(t *testing.T) {
 	}
 }
 
-// TestPauseIsDetectedByFirstClockReader: also by the beat, when nothing is appended at that moment.
+// The periodic tick also detects a pause, so no append is needed at that moment.
 func TestPauseIsDetectedByFirstClockReader(t *testing.T) {
 	var h fakeClock
 	l := h.lease(true)
@@ -98,7 +98,8 @@ func TestPauseIsDetectedByFirstClockReader(t *testing.T) {
 	}
 }
 
-// TestLeaseIsRenewedByTheController: with a quorum that answers, and not before the partitions have their roles.
+// A renewal needs a responsive quorum, and completes only after the partitions have assumed their
+// roles.
 func TestLeaseIsRenewedByTheController(t *testing.T) {
 	s := startCluster(t, 3)
 	m := s.other(s.leader())

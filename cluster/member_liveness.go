@@ -138,7 +138,7 @@ func (s *liveness) recordChecksumMatch(id metadata.BrokerID, index uint64, same 
 	return len(s.mu.differ), outvoted
 }
 
-// noteFenced records since when each of the registered brokers is fenced.
+// noteFenced records when each registered broker was first seen to be fenced.
 func (s *liveness) noteFenced(brokers []*metadata.Broker, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

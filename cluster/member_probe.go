@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// probedBrokers returns the other brokers, or none while this one has nothing to measure. It
-// includes fenced brokers, which may only be out of the controller's reach.
+// probedBrokers returns the other brokers, or none before this broker has registered. It includes
+// fenced brokers, which may be unreachable only for the controller.
 func (m *Member) probedBrokers() []*metadata.Broker {
 	im := m.Image()
 	if m.Incarnation().IsZero() {
@@ -91,8 +91,9 @@ func (m *Member) serveProbe(call *protocol.Call, q *wire.PbProbe) {
 	wire.Probe.Reply(call, a)
 }
 
-// runDiskProbes times a small sync now and then, until ctx ends. The syncs of the logs would not
-// do: their time grows with the load, and an idle broker has none to compare with.
+// runDiskProbes periodically measures the latency of a small sync, until ctx ends. The syncs of the
+// partition logs are unsuitable for this: their latency grows with the load, and an idle broker has
+// none to compare with.
 func (m *Member) runDiskProbes(ctx context.Context) {
 	for interval := time.Second; m.o.MeasureSync != nil && timeutil.Sleep(ctx.Done(), interval); {
 		if len(m.probedBrokers()) == 0 {
@@ -101,7 +102,7 @@ func (m *Member) runDiskProbes(ctx context.Context) {
 		m.observe((*impairment.Observer).SyncStarted)
 		var took time.Duration
 		done := make(chan struct{})
-		go func() { // it ends when the disk answers
+		go func() { // returns when the disk responds
 			defer close(done)
 			took = m.o.MeasureSync()
 		}()

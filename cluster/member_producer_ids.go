@@ -13,13 +13,14 @@ import (
 )
 
 const (
-	// producerIDBlock is how many producer ids a broker takes from the metadata log at once, as in Kafka.
+	// producerIDBlock is how many producer ids a broker allocates from the metadata log at a time,
+	// as in Kafka.
 	producerIDBlock = 1000
 	// producerIDsLow is the number of remaining ids at which the next block is requested.
 	producerIDsLow        = producerIDBlock / 2
 	producerIDLoadTimeout = 5 * time.Second
-	// ProducerIDGap is how far this cluster's producer id counter is moved beyond the ids that
-	// another cluster has assigned. The other cluster can then go on assigning ids without a
+	// ProducerIDGap is how far this cluster's producer id counter is advanced beyond the ids that
+	// another cluster has assigned. The other cluster can then continue to assign ids without a
 	// collision.
 	ProducerIDGap = 1_000_000_000
 )
@@ -32,7 +33,7 @@ type producerIDs struct {
 		next, end int64 // the unused ids of the current block
 		ahead     metadata.ProducerIDBlock
 		waiters   []chan error // notified when loading a block succeeds or fails
-		stopped   bool         // no block will come any more
+		stopped   bool         // no more blocks will be loaded
 	}
 	want chan struct{} // capacity 1: a block is needed
 }
@@ -83,7 +84,8 @@ func SkipProducerIDs(ctx context.Context, m *Member, next int64) error {
 }
 
 // dropBelow discards the blocks of ids that begin below first. They were allocated before this or
-// another broker moved the counter, and may hold ids that occur in an imported or copied log.
+// another broker advanced the counter, and may contain ids that occur in an imported or mirrored
+// log.
 func (p *producerIDs) dropBelow(first int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -2,7 +2,7 @@ package cluster
 
 import "testing"
 
-// Any broker may move the counter, so the rule for old blocks depends on the image alone.
+// Any broker may advance the counter, so the rule for old blocks depends on the image alone.
 func TestSkippedProducerIDsAreNotAssigned(t *testing.T) {
 	r := registered(t, "", Options{})
 	for range producerIDsLow + 1 { // the next block is loaded too
@@ -19,8 +19,8 @@ func TestSkippedProducerIDsAreNotAssigned(t *testing.T) {
 	}
 }
 
-// An import that was killed has moved the counter part of the way, and the next start takes a block
-// from there.
+// An import that was killed has advanced the counter part of the way, and the restarted broker
+// allocates a block from there.
 func TestResumedProducerIDSkipDiscardsCurrentBlock(t *testing.T) {
 	r := registered(t, "", Options{})
 	for _, next := range []int64{ProducerIDGap / 2, ProducerIDGap} {

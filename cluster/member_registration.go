@@ -8,9 +8,9 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// runMembership keeps this broker registered: if it finds itself fenced, it registers again. It
-// ends with *ReplacedError when another process has registered with this broker's id. Its first
-// look at the image comes after Register, so it also sees a fence that has overtaken Register.
+// runMembership keeps this broker registered: if the broker is fenced, it registers again. It
+// returns *ReplacedError when another process has registered with this broker's id. It first reads
+// the image after Register, so it also sees a fence that was committed before Register returned.
 func (m *Member) runMembership(ctx context.Context) error {
 	select {
 	case <-m.joined:
@@ -20,7 +20,8 @@ func (m *Member) runMembership(ctx context.Context) error {
 	return m.watchBrokers(ctx, func(*metadata.Image) error { return m.stayRegistered(ctx) })
 }
 
-// runPeers stays connected to the registered processes, and disconnects those that they replace.
+// runPeers stays connected to the registered brokers, and disconnects from incarnations that have
+// been replaced.
 func (m *Member) runPeers(ctx context.Context) error {
 	var before []*metadata.Broker
 	return m.watchBrokers(ctx, func(im *metadata.Image) error {
@@ -36,8 +37,8 @@ func (m *Member) runPeers(ctx context.Context) error {
 	})
 }
 
-// watchBrokers calls changed with the present image and after each change of a broker, until it
-// fails or ctx ends.
+// watchBrokers calls changed with the current image, and again after each change of a broker, until
+// changed fails or ctx ends.
 func (m *Member) watchBrokers(ctx context.Context, changed func(*metadata.Image) error) error {
 	sub := m.o.Quorum.Subscribe()
 	defer sub.Close()

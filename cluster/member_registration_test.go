@@ -7,7 +7,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// The test takes Register's steps itself, with a fence between the command and its record.
+// The test performs the steps of Register itself, and fences the broker between the command and
+// recordRegistration.
 func TestBrokerFencedDuringRegisterRegistersAgain(t *testing.T) {
 	s := startCluster(t, 3)
 	leader := s.leader()

@@ -12,8 +12,8 @@ import (
 const (
 	// leaveTimeout bounds a controlled shutdown.
 	leaveTimeout = 10 * time.Second
-	// deregisterTimeout bounds Deregister. If Deregister times out, the controller detects the exit by
-	// itself.
+	// deregisterTimeout bounds Deregister. If Deregister times out, the controller's failure
+	// detector notices the exit.
 	deregisterTimeout = time.Second
 )
 

@@ -22,7 +22,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// member is one process of a cluster: its port, its quorum, its Cluster. It has no partitions.
+// member is one broker process, with its cluster port, quorum and Cluster. It has no partitions.
 type member struct {
 	*Cluster
 	id     metadata.BrokerID
@@ -30,8 +30,8 @@ type member struct {
 	quorum *quorum.Quorum
 	result chan error // of Cluster.Run
 	kill   func()
-	ends   map[int32]int64               // log ends it tells
-	hangs  atomic.Pointer[chan struct{}] // who asks for log ends waits until it is closed
+	ends   map[int32]int64               // the log ends that it reports
+	hangs  atomic.Pointer[chan struct{}] // log end queries block until it is closed
 
 	full, stuck, corrupt atomic.Bool
 	syncTime             atomic.Int64
@@ -43,7 +43,7 @@ type testCluster struct {
 	addrs   []string
 	servers []quorum.Server
 	members []*member
-	static  map[string]string // settings of each
+	static  map[string]string // settings of every broker
 }
 
 func startCluster(t testing.TB, n int) *testCluster {
@@ -160,7 +160,7 @@ func (s *testCluster) within() context.Context {
 	return ctx
 }
 
-// until waits for a condition of a member's image.
+// until waits until a member's image satisfies a condition.
 func (s *testCluster) until(m *member, what string, is func(*metadata.Image) bool) {
 	s.t.Helper()
 	for begin := time.Now(); !is(m.Image()); time.Sleep(time.Millisecond) {
@@ -197,7 +197,7 @@ func (s *testCluster) other(not ...*member) *member {
 	return s.members[i]
 }
 
-// topic is created with its replicas everywhere.
+// topic creates a topic with the given replicas.
 func (s *testCluster) topic(by *member, replicas ...[]metadata.BrokerID) *metadata.Topic {
 	s.t.Helper()
 	n := controller.NewTopic{Name: "t", Partitions: controller.UseDefault, ReplicationFactor: controller.UseDefault}
@@ -231,8 +231,9 @@ func fenced(im *metadata.Image, id metadata.BrokerID) bool {
 
 var all = [][]metadata.BrokerID{{1, 2, 3}, {2, 3, 1}, {3, 1, 2}}
 
-// TestControllerAwaitsLatestImageBeforeDeciding: another broker may have applied, and answered, what the leader of the metadata log has yet to
-// apply. So the leader refuses nothing before an entry that came after the question is applied.
+// Another broker may have applied and acknowledged a change that the leader of the metadata log has
+// yet to apply. So the leader must not reject a request until it has applied an entry that was
+// appended after the request arrived.
 func TestControllerAwaitsLatestImageBeforeDeciding(t *testing.T) {
 	s := startCluster(t, 3)
 	leader := s.leader()
@@ -264,7 +265,7 @@ func TestQuorumLagCountsOnlyMetadataChanges(t *testing.T) {
 	}
 	for _, m := range s.members {
 		s.until(m, "a quorum without lag", func(*metadata.Image) bool {
-			_ = leader.quorum.Barrier(s.within()) // lagging notices a failure
+			_ = leader.quorum.Barrier(s.within()) // a failure shows up as lag
 			ids, ok := lagging(m)
 			return ok && len(ids) == 0
 		})
@@ -277,10 +278,11 @@ func TestQuorumLagCountsOnlyMetadataChanges(t *testing.T) {
 	})
 }
 
-// TestExitedBrokerIsFencedImmediately: who led is replaced, whoever the controller is, and comes back with its places given away.
+// The partitions of an exited broker get new leaders, whichever broker is the controller, and keep
+// them when the broker returns.
 //
-// An exited broker is fenced at once, a silent one after a timeout; gossip alone fences none;
-// simultaneous failures are doubted.
+// An exited broker is fenced immediately, and a silent one after a timeout. Gossip alone fences no
+// broker, and simultaneous failures are treated as unconfirmed.
 func TestExitedBrokerIsFencedImmediately(t *testing.T) {
 	s := startCluster(t, 3)
 	s.topic(s.members[0], all...)
@@ -316,7 +318,7 @@ func TestExitedBrokerIsFencedImmediately(t *testing.T) {
 	}
 }
 
-// TestFencedBrokerRegistersAgain: a false suspicion costs a leadership, no more.
+// A broker that was wrongly fenced loses its leaderships, but nothing else.
 func TestFencedBrokerRegistersAgain(t *testing.T) {
 	s := startCluster(t, 3)
 	s.topic(s.members[0], all...)
@@ -335,7 +337,7 @@ func TestFencedBrokerRegistersAgain(t *testing.T) {
 	}
 }
 
-// TestReplacedProcessStops: another one with its id has registered.
+// A process stops when another one has registered with its broker id.
 func TestReplacedProcessStops(t *testing.T) {
 	s := startCluster(t, 3)
 	victim := s.other(s.leader())
@@ -351,8 +353,8 @@ func TestReplacedProcessStops(t *testing.T) {
 	}
 }
 
-// TestControlledShutdownTransfersLeadership: who leaves leads nothing, is in no ISR, is not the controller, and is fenced at the end; a broker that
-// comes back is not draining.
+// After Leave, the broker leads no partition, is in no ISR and is not the controller. It is finally
+// fenced, and is not draining when it returns.
 func TestControlledShutdownTransfersLeadership(t *testing.T) {
 	s := startCluster(t, 3)
 	s.topic(s.members[0], all...)
@@ -375,7 +377,7 @@ func TestControlledShutdownTransfersLeadership(t *testing.T) {
 	}
 }
 
-// TestDisabledControlledShutdownTransfersNothing: with controlled.shutdown.enable=false others take over when the broker is gone.
+// With controlled.shutdown.enable=false, other brokers take over only after the broker has stopped.
 func TestDisabledControlledShutdownTransfersNothing(t *testing.T) {
 	s := startWith(t, 3, map[string]string{"controlled.shutdown.enable": "false"})
 	s.topic(s.members[0], all...)
@@ -430,7 +432,8 @@ func TestLeaderRebalanceHonorsSettings(t *testing.T) {
 	}
 }
 
-// TestReassignmentCompletesWhenNewReplicaJoinsISR: the controller ends it by itself; one that is cancelled leaves nothing.
+// The controller completes the reassignment automatically. A cancelled reassignment leaves nothing
+// behind.
 func TestReassignmentCompletesWhenNewReplicaJoinsISR(t *testing.T) {
 	s := startCluster(t, 3)
 	topic := s.topic(s.members[0], []metadata.BrokerID{1, 2})
@@ -506,7 +509,7 @@ func TestReassignmentDoesNotInheritEarlierThrottle(t *testing.T) {
 	}
 }
 
-// TestPreferredLeaderIsElected: asked for, or after a while by itself.
+// The preferred leader is elected on request, or automatically after a delay.
 func TestPreferredLeaderIsElected(t *testing.T) {
 	s := startCluster(t, 3)
 	s.topic(s.members[0], all...)
@@ -545,7 +548,8 @@ func TestPreferredLeaderIsElected(t *testing.T) {
 	}
 }
 
-// TestDeadBrokerCanBeRemoved: from the image and from the quorum. One that lives and has replicas cannot.
+// A dead broker is removed from the image and from the quorum. A live broker with replicas cannot
+// be removed.
 func TestDeadBrokerCanBeRemoved(t *testing.T) {
 	s := startCluster(t, 3)
 	s.topic(s.members[0], all...)
@@ -571,7 +575,7 @@ func TestDeadBrokerCanBeRemoved(t *testing.T) {
 	}
 }
 
-// TestDecommissionMovesReplicasAway: call after call, until nothing is left to move.
+// Decommission is called repeatedly, until no replica is left to move.
 func TestDecommissionMovesReplicasAway(t *testing.T) {
 	s := startCluster(t, 3)
 	topic := s.topic(s.members[0], []metadata.BrokerID{1, 2})
@@ -597,7 +601,7 @@ func TestDecommissionMovesReplicasAway(t *testing.T) {
 	}
 }
 
-// TestCancelStopsRunningDecommission cancels before a step, and while a step makes its plan.
+// The test cancels before a step, and while a step computes its plan.
 func TestCancelStopsRunningDecommission(t *testing.T) {
 	s := startCluster(t, 3)
 	s.topic(s.members[0], []metadata.BrokerID{1, 2})
@@ -642,7 +646,7 @@ func TestContinueDrainMovesLeadersUntilCancelled(t *testing.T) {
 	}
 }
 
-// TestAssignBrokerIDIsIdempotent: the same request gets the same id from any broker.
+// The same request gets the same id from any broker.
 func TestAssignBrokerIDIsIdempotent(t *testing.T) {
 	s := startCluster(t, 3)
 	for i, m := range s.members {
@@ -655,7 +659,8 @@ func TestAssignBrokerIDIsIdempotent(t *testing.T) {
 	}
 }
 
-// TestBrokerWithDivergedMetadataStops: one broker against the others, or the controller against most of them.
+// The diverged broker is either one broker that differs from the others, or a controller that
+// differs from most of them.
 func TestBrokerWithDivergedMetadataStops(t *testing.T) {
 	s := startCluster(t, 3)
 	leader := s.leader()
@@ -678,7 +683,7 @@ func TestBrokerWithDivergedMetadataStops(t *testing.T) {
 	if !beat(others[0], 1) {
 		t.Error("the odd one is not told")
 	}
-	// Its own heartbeats agree again and again; most others must disagree at the same moment.
+	// The broker's real heartbeats keep matching, and most brokers must differ at the same moment.
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
 		if !beat(others[0], 1) || !beat(others[1], 1) {
 			break
@@ -694,7 +699,7 @@ func TestBrokerWithDivergedMetadataStops(t *testing.T) {
 	}
 }
 
-// TestNonvoterIsPromotedWhenVoterIsNeeded: a server that follows becomes a voter when the quorum lacks one.
+// A nonvoter that has caught up becomes a voter when the quorum needs one.
 func TestNonvoterIsPromotedWhenVoterIsNeeded(t *testing.T) {
 	s := startCluster(t, 3)
 	leader := s.leader()

@@ -27,7 +27,7 @@ const (
 type metadataLog struct {
 	quorum       *quorum.Quorum
 	self         metadata.BrokerID
-	alone        bool // there is no other broker that could be ahead
+	alone        bool // standalone: no other broker can be ahead
 	static       map[string]string
 	defaults     config.Topics
 	peerDefaults expiry.DefaultsSource
@@ -94,7 +94,7 @@ func isRetriable(err error) bool {
 	return errors.As(err, &unknown)
 }
 
-// alreadyApplied reports whether a retry was refused because an earlier attempt succeeded.
+// alreadyApplied reports whether a retry was rejected because an earlier attempt had succeeded.
 func alreadyApplied(im *metadata.Image, cmd metadata.Command, err error) bool {
 	if err == nil || isRetriable(err) {
 		return false
@@ -178,8 +178,9 @@ func (l *metadataLog) proposeUntilDone(ctx context.Context, kind changeKind,
 	return last
 }
 
-// changePartitions makes n decisions about partitions and proposes them together; after a conflict
-// it decides again. It throttles the reassignments that they begin, unless bytesPerSecond is 0.
+// changePartitions makes n decisions about partitions and proposes them together. After a conflict
+// it decides again. It throttles any reassignments that the changes start, unless bytesPerSecond is
+// 0.
 func (l *metadataLog) changePartitions(ctx context.Context, kind changeKind, n int, bytesPerSecond int64,
 	decision func(v controller.View, i int) (metadata.PartitionChange, error),
 ) []error {

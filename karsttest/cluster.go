@@ -23,12 +23,13 @@ import (
 type Cluster struct {
 	t       testing.TB
 	brokers []*Broker
-	isNew   bool // it has begun without data, and the topics wait for its last broker
+	isNew   bool // it started without data; the topics are created once all brokers run
 }
 
-// StartCluster runs n brokers as one cluster until the test ends: real Raft and replication over loopback, each broker with
-// its data in memory (see OnDisk for one directory each). Options apply to every broker; topics get as many replicas as
-// there are brokers, at most three. A directory that n brokers have used before keeps its cluster.
+// StartCluster runs n brokers as one cluster until the test ends. They use real Raft and
+// replication over loopback, and keep their data in memory; with OnDisk, each broker gets its own
+// subdirectory. Options apply to every broker. Topics get as many replicas as there are brokers, at
+// most three. If n brokers have used the directory before, that cluster is restarted.
 func StartCluster(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t}
@@ -44,7 +45,7 @@ func StartCluster(t testing.TB, n int, opts ...Option) *Cluster {
 	if n == 0 {
 		return c
 	}
-	if files, _ := os.ReadDir(c.brokers[0].config.DataDir); len(files) > 0 { // a start reports errors
+	if files, _ := os.ReadDir(c.brokers[0].config.DataDir); len(files) > 0 { // startup reports any error
 		c.startTogether()
 	} else {
 		for i, b := range c.brokers {
@@ -71,7 +72,7 @@ func (c *Cluster) finishSetup() {
 	c.isNew = false
 }
 
-// runningGossipAddrs returns the gossip addresses of the brokers that run.
+// runningGossipAddrs returns the gossip addresses of the running brokers.
 func (c *Cluster) runningGossipAddrs() (addrs []string) {
 	for _, b := range c.brokers {
 		if !b.stopped() {
@@ -81,8 +82,9 @@ func (c *Cluster) runningGossipAddrs() (addrs []string) {
 	return addrs
 }
 
-// setJoinAddrs sets up the next start. Each start has other ports for the brokers' own traffic. A
-// broker without data and without gossip addresses begins a cluster.
+// setJoinAddrs configures how the broker joins the cluster when it next starts. The cluster and
+// gossip ports change at every startup. A broker without data and without gossip addresses
+// bootstraps a new cluster.
 func (b *Broker) setJoinAddrs(gossip []string) {
 	s := b.config.Settings
 	s["karst.cluster.addr"], s["karst.gossip.addr"] = "127.0.0.1:0", "127.0.0.1:0"
@@ -95,8 +97,9 @@ func (b *Broker) setJoinAddrs(gossip []string) {
 	}
 }
 
-// startTogether starts all brokers from their disks. None is ready before a majority runs, and only
-// a ready one tells its ports. So the first gets a gossip port that is chosen in advance.
+// startTogether starts all brokers concurrently from their disks. No broker is ready before a
+// majority runs, and a broker's ports are known only once it is ready. So the first broker gets a
+// gossip port that is chosen in advance.
 func (c *Cluster) startTogether() {
 	c.t.Helper()
 	meeting, err := reserveAddr(c.t)
@@ -152,9 +155,9 @@ func (c *Cluster) rejoin(b *Broker) {
 	}
 }
 
-// Restart plays an outage of the whole cluster: it stops the brokers that still run, and starts all
-// again on their addresses. It returns once they have caught up with each other. In-memory data is
-// lost; see OnDisk.
+// Restart simulates an outage of the whole cluster: it stops the brokers that still run, and starts
+// all again on their addresses. It returns once they have caught up with each other. In-memory data
+// is lost; see OnDisk.
 func (c *Cluster) Restart() {
 	c.t.Helper()
 	c.Stop()
@@ -170,7 +173,7 @@ func (c *Cluster) Restart() {
 	}
 }
 
-// brokerCaughtUp is met once n brokers are alive, and the one with the id has caught up.
+// brokerCaughtUp is met once n brokers are alive, and the broker with the given id is in sync.
 func brokerCaughtUp(n int, id int32) condition {
 	return metadataMatches(func(m *kmsg.MetadataResponse) bool { return len(m.Brokers) == n && inSync(m, id) })
 }
@@ -187,7 +190,7 @@ func inSync(m *kmsg.MetadataResponse, id int32) bool {
 	return true
 }
 
-// condition asks one broker whether it knows something yet.
+// condition queries one broker and reports whether it has reached the expected state.
 type condition func(context.Context, *kgo.Broker) (bool, error)
 
 // await waits until every broker meets the condition.
@@ -222,8 +225,8 @@ func metadataMatches(ok func(*kmsg.MetadataResponse) bool) condition {
 	}
 }
 
-// hasVoters is met once the brokers that joined may vote. Until then, stopping the first broker
-// would take the quorum. It is also met where ACLs hide the quorum.
+// hasVoters is met once the metadata quorum has n voters. Until then, stopping the first broker
+// would make the quorum unavailable. It is also met if ACLs deny DescribeQuorum.
 func hasVoters(n int) condition {
 	return func(ctx context.Context, b *kgo.Broker) (bool, error) {
 		req := kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{
@@ -252,7 +255,7 @@ func (c *Cluster) Bootstrap() []string {
 // Broker returns the broker with the given id, from 1 to n.
 func (c *Cluster) Broker(id int) *Broker { return c.brokers[id-1] }
 
-// Stop stops all brokers at once. It may be called more than once.
+// Stop stops all brokers concurrently. It may be called more than once.
 func (c *Cluster) Stop() {
 	c.t.Helper()
 	var wg sync.WaitGroup

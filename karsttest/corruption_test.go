@@ -18,7 +18,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// corruptionCluster is a cluster with a topic of closed segments on disk, whose files a test spoils behind the brokers' backs.
+// corruptionCluster is a cluster on disk with a topic that has closed segments. Tests corrupt their
+// files while the brokers run.
 type corruptionCluster struct {
 	*testing.T
 	dir    string
@@ -63,7 +64,7 @@ func (r *corruptionCluster) until(what string, ok func() bool) {
 	}
 }
 
-// partition is asked of a broker, since the client would answer from memory.
+// partition queries a broker for the partition's metadata, because the client would use its cache.
 func (r *corruptionCluster) partition() kmsg.MetadataResponseTopicPartition {
 	req := kmsg.NewPtrMetadataRequest()
 	topic := kmsg.NewMetadataRequestTopic()
@@ -76,7 +77,7 @@ func (r *corruptionCluster) partition() kmsg.MetadataResponseTopicPartition {
 	return resp.(*kmsg.MetadataResponse).Topics[0].Partitions[0]
 }
 
-// segment is the first one's file, which is closed.
+// segment returns the path of a broker's first segment, which is closed.
 func (r *corruptionCluster) segment(broker int32) string {
 	return filepath.Join(r.dir, fmt.Sprint(broker), "log", "t-0", "00000000000000000000.log")
 }
@@ -165,8 +166,8 @@ func other(p kmsg.MetadataResponseTopicPartition) int32 {
 	return -1
 }
 
-// A bit that flips in a closed segment, of a follower or of the leader: whoever has it gives its places up and gets the log
-// anew from the leader.
+// A bit flips in a closed segment of a follower or of the leader. The corrupt replica leaves the
+// ISR, resigns if it is the leader, and rebuilds its log from the leader.
 func TestCorruptSegmentIsRebuiltFromTheLeader(t *testing.T) {
 	testkit.Slow(t)
 	r := newCorruptionCluster(t)
@@ -181,7 +182,7 @@ func TestCorruptSegmentIsRebuiltFromTheLeader(t *testing.T) {
 			t.Fatal("nothing is spoilt")
 		}
 		r.until(who+" is whole again", func() bool { return r.sameFiles() && len(r.partition().ISR) == 3 })
-		// It may lead again by now, having the most right to it.
+		// The victim may be the leader again by now, because it is the preferred replica.
 		if after := r.partition(); (who == "leader") != (after.LeaderEpoch != before.LeaderEpoch) {
 			t.Errorf("%s %d was damaged: before %+v, after %+v", who, victim, before, after)
 		}
@@ -192,7 +193,8 @@ func TestCorruptSegmentIsRebuiltFromTheLeader(t *testing.T) {
 	}
 }
 
-// A follower whose bytes are sound and not its leader's is reported, with the place, for as long as that is so.
+// A follower whose batches have valid checksums, but differ from the leader's, is reported with the
+// offset range until the difference is gone.
 func TestScrubberReportsAFollowerThatDiffersFromItsLeader(t *testing.T) {
 	testkit.Slow(t)
 	r := newCorruptionCluster(t)

@@ -48,8 +48,9 @@ restores, mirrors and [findings](glossary.md#finding). Brokers also expose the s
 |---|---|---|---|
 `
 
-// docs/metrics.md is made from the metrics of a running cluster. Even -update refuses to drop a
-// metric from the page or to change its type, because users' dashboards depend on both.
+// docs/metrics.md is generated from the metrics of a running cluster. Even with -update, the test
+// fails if a metric is removed from the page or changes its type, because users' dashboards depend
+// on both.
 func TestDocsListEveryMetric(t *testing.T) {
 	want := docs(allMetrics(t, append(runningCluster(t), rareStates(t))))
 	got := string(certstest.Must(os.ReadFile(docsFile)))
@@ -135,8 +136,9 @@ func rareStates(t *testing.T) *prometheus.Registry {
 	return r
 }
 
-// allMetrics returns the metrics by name. A description lacks the type, so each metric must also
-// have a series, except a counter: its name ends in _total, and it may count a rare failure.
+// allMetrics returns the metrics by name. A prometheus.Desc does not include the type, so each
+// metric must also have a series. Counters are exempt: their names end in _total, and they may
+// count rare failures.
 func allMetrics(t *testing.T, registries []*prometheus.Registry) map[string]metric {
 	all := map[string]metric{}
 	for _, r := range registries {

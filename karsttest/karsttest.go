@@ -36,7 +36,8 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 )
 
-// startTimeout is how long a start or a stop may take before the test fails. It is generous, for overloaded machines.
+// startTimeout is how long a startup or a shutdown may take before the test fails. It is generous,
+// for overloaded machines.
 const startTimeout = time.Minute
 
 // Broker is a running broker.
@@ -45,7 +46,7 @@ type Broker struct {
 	config  karst.Config
 	broker  atomic.Pointer[karst.Broker]
 	topics  []topic
-	cluster *Cluster // nil: it runs alone
+	cluster *Cluster // nil for a standalone broker
 }
 
 type options struct {
@@ -76,7 +77,7 @@ func Topic(name string, partitions int32, configs ...string) Option {
 				i++
 				t.configs[key] = &configs[i]
 			default:
-				t.configs[key] = nil // the broker refuses a name without a value, which fails the test
+				t.configs[key] = nil // the broker rejects a name without a value, which fails the test
 			}
 		}
 		o.topics = append(o.topics, t)
@@ -89,7 +90,7 @@ func Setting(name, value string) Option {
 	return func(o *options) { o.config.Settings[name] = value }
 }
 
-// OnDisk keeps the data in dir instead of memory, so that it outlives the broker.
+// OnDisk stores the data in dir instead of in memory, so that it survives a restart.
 func OnDisk(dir string) Option {
 	return func(o *options) { o.config.DataDir, o.config.InMemory = dir, false }
 }
@@ -188,7 +189,7 @@ func (b *Broker) Stop() {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	// A decommissioned broker stops by itself, which may coincide with this call.
+	// A decommissioned broker stops automatically, which may coincide with this call.
 	if err := b.Broker().Shutdown(ctx); err != nil && !errors.As(err, new(*quorum.RemovedError)) {
 		b.t.Errorf("karsttest: stop: %v", err)
 	}
@@ -213,12 +214,14 @@ func (b *Broker) stopped() bool {
 	}
 }
 
-// Restart stops the broker and starts it again on the same address. In-memory data is lost; see OnDisk.
+// Restart stops the broker and starts it again on the same address. In-memory data is lost; see
+// OnDisk.
 //
-// In a cluster the broker joins the others again, so a majority must be able to form with it. If it
-// lost its data and all others run, Restart returns once it has caught up: the next one may follow.
-// If all brokers are stopped and their data is on disk, one alone would wait for a majority, so
-// Restart starts them all, as [Cluster.Restart] does.
+// In a cluster the broker rejoins the others, so it must be able to form a majority with them. If
+// it lost its data and all others are running, Restart returns once it has caught up, and the next
+// broker can then be restarted. If all brokers are stopped and their data is on disk, a single
+// broker would wait indefinitely for a majority, so Restart starts them all, as [Cluster.Restart]
+// does.
 func (b *Broker) Restart() {
 	b.t.Helper()
 	b.Stop()

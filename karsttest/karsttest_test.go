@@ -191,7 +191,8 @@ func write(t *testing.T, seeds []string, value string) {
 	produce(t, c, "t", value)
 }
 
-// requireRecords checks that the topic t takes a record, and had exactly these before.
+// requireRecords checks that the topic t accepts a new record, and had exactly the given records
+// before.
 func requireRecords(t *testing.T, seeds []string, want ...string) {
 	t.Helper()
 	write(t, seeds, "last")

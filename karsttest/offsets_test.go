@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// Commits that later ones have replaced go from the disk while the broker runs, and the last ones are there after a restart.
+// Compaction removes superseded offset commits from the disk while the broker runs, and the latest
+// commits survive a restart.
 func TestOffsetsTopicIsCompacted(t *testing.T) {
 	testkit.Slow(t)
 	const partitions, rounds = 100, 600
@@ -47,7 +48,7 @@ func TestOffsetsTopicIsCompacted(t *testing.T) {
 			written = size()
 		}
 	}
-	most := written * rounds / 3 // a segment that is written to, and little more
+	most := written * rounds / 3 // the active segment, and little more
 	for end := time.Now().Add(time.Minute); size() > most; time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("%d bytes are left of %d commits of %d bytes", size(), rounds, written)

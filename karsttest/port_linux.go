@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// reserveAddr returns a loopback address that the system gives to nobody else until the test ends,
-// also while no broker listens there. A socket that is bound, but does not listen, holds the port.
-// With SO_REUSEADDR, Linux lets one listener bind beside it.
+// reserveAddr returns a loopback address whose port stays reserved until the test ends, even while
+// no broker listens on it. A socket that is bound, but does not listen, holds the port. With
+// SO_REUSEADDR, Linux lets one listener bind to the same port.
 func reserveAddr(t testing.TB) (string, error) {
 	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// setting is a broker with one setting changed, and what must be seen then.
+// setting is a test case: a broker setting, and the check for its effect.
 type setting struct {
 	name, value string
 	dynamic     bool // changed at run time, for all brokers
@@ -27,7 +27,8 @@ type setting struct {
 	check       func(t *testing.T, b *karsttest.Broker, c *kgo.Client)
 }
 
-// TestSettingsOfTheBrokerTakeEffect shows of each setting that it does something: what is seen is not seen without it.
+// TestSettingsOfTheBrokerTakeEffect checks, for each setting, an effect that does not occur without
+// it.
 func TestSettingsOfTheBrokerTakeEffect(t *testing.T) {
 	testkit.Slow(t)
 	topic := karsttest.Topic("t", 1)
@@ -148,7 +149,8 @@ func alterAllBrokers(t *testing.T, c *kgo.Client, name, value string) {
 	}
 }
 
-// rejectsConnections: with a limit of three, some of six are closed at once.
+// rejectsConnections checks that with a limit of three, some of six connections are closed
+// immediately.
 func rejectsConnections(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 	testkit.Eventually(t, "a connection that is refused", func() bool {
 		var open []net.Conn
@@ -188,7 +190,8 @@ func rejectsRecord(r *kgo.Record, code string) func(*testing.T, *karsttest.Broke
 	}
 }
 
-// rejectsDecompressedSizeAbove: a packed record that is larger than the limit when it is unpacked; a small one is taken.
+// rejectsDecompressedSizeAbove checks that a compressed record is rejected if it exceeds the limit
+// after decompression, and that a small one is accepted.
 func rejectsDecompressedSizeAbove(bytes int) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 	return func(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 		c := client(t, b, kgo.DefaultProduceTopic("t"), kgo.RecordRetries(1), kgo.ProducerBatchCompression(kgo.GzipCompression()))
@@ -202,9 +205,9 @@ func rejectsDecompressedSizeAbove(bytes int) func(*testing.T, *karsttest.Broker,
 	}
 }
 
-// TestCompressionLevelsTakeEffect: what the broker packs at a high level is smaller than at a low one.
+// Batches that the broker compresses at a high level are smaller than at a low level.
 func TestCompressionLevelsTakeEffect(t *testing.T) {
-	levels := map[string][2]string{"gzip": {"1", "9"}, "lz4": {"9", "17"}, "zstd": {"1", "22"}} // 9 is lz4's fast way
+	levels := map[string][2]string{"gzip": {"1", "9"}, "lz4": {"9", "17"}, "zstd": {"1", "22"}} // 9 is lz4's fast mode
 	var topics []karsttest.Option
 	for codec, level := range levels {
 		for i, l := range level {
@@ -239,7 +242,7 @@ func TestCompressionLevelsTakeEffect(t *testing.T) {
 	}
 }
 
-// roundTrip is a record as it comes back.
+// roundTrip produces a record and returns it as a consumer receives it.
 func roundTrip(t *testing.T, b *karsttest.Broker, c *kgo.Client, r *kgo.Record) *kgo.Record {
 	t.Helper()
 	r.Topic = "t"
@@ -315,7 +318,8 @@ func rejectsTopicDeletion(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
 	}
 }
 
-// closesOnRequestAbove: a frame that announces more than the limit ends the connection.
+// closesOnRequestAbove checks that the broker closes the connection if a request's size prefix
+// exceeds the limit.
 func closesOnRequestAbove(bytes int) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 	return func(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 		c, err := net.Dial("tcp", b.Bootstrap()[0])
@@ -345,7 +349,7 @@ func paginatesDescribe(limit int) func(*testing.T, *karsttest.Broker, *kgo.Clien
 	}
 }
 
-// joinError is the answer to a member that joins; it is asked until a coordinator is there.
+// joinError returns the error of a JoinGroup request. It retries until a coordinator is available.
 func joinError(t *testing.T, c *kgo.Client, group string, session time.Duration) string {
 	t.Helper()
 	req := kmsg.NewPtrJoinGroupRequest()
@@ -429,7 +433,8 @@ func offsetsTopicHas(partitions int, segment string) func(*testing.T, *karsttest
 	}
 }
 
-// rejectsDefaultReplicationFactor: two replicas do not fit on one broker.
+// rejectsDefaultReplicationFactor checks that topic creation fails, because two replicas do not fit
+// on one broker.
 func rejectsDefaultReplicationFactor(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
 	_, err := kadm.NewClient(c).CreateTopic(shortContext(t), 1, -1, nil, "new")
 	if !errors.Is(err, kerr.InvalidReplicationFactor) {
@@ -437,7 +442,7 @@ func rejectsDefaultReplicationFactor(t *testing.T, _ *karsttest.Broker, c *kgo.C
 	}
 }
 
-// compressesOffsets: the records of committed offsets are in batches of a codec.
+// compressesOffsets checks that the batches of committed offsets use the given codec.
 func compressesOffsets(codec uint8) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 	return func(t *testing.T, b *karsttest.Broker, c *kgo.Client) {
 		if err := commitWith(t, c, ""); err != nil {
@@ -455,7 +460,7 @@ func compressesOffsets(codec uint8) func(*testing.T, *karsttest.Broker, *kgo.Cli
 	}
 }
 
-// expiresTransactionalIDs: an id that nobody uses any more is soon not there.
+// expiresTransactionalIDs checks that an unused transactional id is soon removed.
 func expiresTransactionalIDs(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
 	adm := kadm.NewClient(c)
 	known := func() int {
@@ -475,7 +480,7 @@ func expiresTransactionalIDs(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
 	testkit.Eventually(t, "no transactional id", func() bool { return known() == 0 })
 }
 
-// limitsFetchResponseTo: a fetch that asks for everything gets some of the batches.
+// limitsFetchResponseTo checks that a fetch for all data returns only some of the batches.
 func limitsFetchResponseTo(bytes int) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 	return func(t *testing.T, b *karsttest.Broker, c *kgo.Client) {
 		const records, size = 10, 500
@@ -512,7 +517,7 @@ func limitsFetchResponseTo(bytes int) func(*testing.T, *karsttest.Broker, *kgo.C
 	}
 }
 
-// expiresProducers: a partition soon knows nothing of an idempotent producer that has written to it.
+// expiresProducers checks that a partition soon removes the state of an idle idempotent producer.
 func expiresProducers(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
 	if err := c.ProduceSync(shortContext(t), &kgo.Record{Topic: "t", Value: []byte("x")}).FirstErr(); err != nil {
 		t.Fatal(err)
@@ -523,7 +528,7 @@ func expiresProducers(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
 	})
 }
 
-// servesHealthAndMetrics: there is a port that says whether the broker is ready, and shows its metrics.
+// servesHealthAndMetrics checks that the HTTP port serves the readiness check and the metrics.
 func servesHealthAndMetrics(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 	if plain := karsttest.Start(t).Broker().HTTPAddr(); plain != "" {
 		t.Errorf("without the setting there is %s", plain)

@@ -22,7 +22,7 @@ func buildah(args ...string) []string {
 	}, args...)
 }
 
-// imageConfig is what an image says about running it.
+// imageConfig is the runtime configuration of an image.
 type imageConfig struct {
 	Entrypoint, Cmd []string
 	Volumes         map[string]struct{}
@@ -53,8 +53,8 @@ func buildImages(t *testing.T) {
 	}
 }
 
-// buildBases makes stand-ins for the Dockerfile's base images. They use this machine's Go and its Debian programs, and
-// their apt-get only checks that this machine has the packages.
+// buildBases builds substitutes for the Dockerfile's base images. They use this machine's Go and
+// its Debian programs, and their apt-get only checks that this machine has the packages.
 func buildBases(t *testing.T) {
 	run(t, "go", "mod", "download", "-C", "..")
 	id := run(t, buildah("from", "scratch")...)

@@ -47,8 +47,8 @@ type issuer struct {
 	} `json:"spec"`
 }
 
-// issue creates the Secrets of the release's Certificates, as cert-manager would: authorities
-// first.
+// issue creates the Secrets of the release's Certificates as cert-manager would, starting with the
+// certificate authorities.
 func (r *release) issue(t *testing.T) {
 	type pair struct {
 		cert *x509.Certificate

@@ -27,7 +27,8 @@ func renderSecured(t *testing.T, flags ...string) *release {
 	return r
 }
 
-// adminAuthOptions returns kcat's options for the administrator, to follow the brokers' addresses.
+// adminAuthOptions returns the kcat options that authenticate as the administrator. They go after
+// the brokers' addresses.
 func (r *release) adminAuthOptions(t *testing.T) string {
 	ca := filepath.Join(t.TempDir(), "ca.crt")
 	write(t, ca, r.secrets[r.set.Name+"-0-tls"]["ca.crt"])

@@ -47,7 +47,8 @@ func render(t *testing.T, chart string, flags ...string) *release {
 	return decode(t, run(t, append([]string{"helm", "template", "events", chart, "--namespace", "shop"}, flags...)...))
 }
 
-// decode does as the API server does: unknown, repeated and wrongly capitalised fields are errors.
+// decode parses manifests as strictly as the API server: unknown, duplicate and wrongly capitalised
+// fields are errors.
 func decode(t *testing.T, manifests string) *release {
 	r := &release{
 		services: map[string]*core.Service{}, certificates: map[string]*certificate{}, issuers: map[string]*issuer{},

@@ -87,7 +87,8 @@ func (p *project) start(name string) *container {
 	return c
 }
 
-// create gives the service a new container. Only named volumes and bind mounts outlive it.
+// create gives the service a new container. Only named volumes and bind mounts survive the
+// container's removal.
 func (p *project) create(c *container) {
 	t := p.t
 	id := run(t, buildah("from", "--pull-never", "--dns", "none", "--http-proxy=false", "--name", fmt.Sprint("c", namespaces.Add(1)), c.Image)...)
@@ -141,7 +142,7 @@ func (c *container) exec(argv ...string) []string {
 	return c.enter(buildah(slices.Concat(c.flags, []string{c.id, "--"}, argv)...)...)
 }
 
-// programs returns the ids of the container's processes, without those that start them.
+// programs returns the PIDs of the container's processes, excluding the processes that launch them.
 func (c *container) programs() []int {
 	return slices.DeleteFunc(c.pids(), func(pid int) bool {
 		exe, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
@@ -152,7 +153,7 @@ func (c *container) programs() []int {
 
 func (c *container) signalAll(sig syscall.Signal) {
 	for _, pid := range c.programs() {
-		_ = syscall.Kill(pid, sig) // it may end just now
+		_ = syscall.Kill(pid, sig) // it may have just exited
 	}
 }
 

@@ -178,8 +178,9 @@ func TestGoInstall(t *testing.T) {
 	contains(t, run(t, dir+"/kctl", "version"), " 1.2.3\n")
 }
 
-// TestExternalModuleBuildsAgainstThisOne builds a module that imports karsttest and replaces nothing but this
-// tree: what go.mod pins must fit together without help.
+// TestExternalModuleBuildsAgainstThisOne builds a module that imports karsttest and has a replace
+// directive only for this tree. The versions that go.mod pins must be compatible without further
+// directives.
 func TestExternalModuleBuildsAgainstThisOne(t *testing.T) {
 	tree, err := filepath.Abs("..")
 	check(t, err)

@@ -9,10 +9,10 @@ import (
 	"testing"
 )
 
-// TestDocker runs beside the engine that scripts/docker.sh starts. The subtests share its ports, so
-// they run one after the other.
+// TestDocker uses the engine that scripts/docker.sh starts. The subtests share its ports, so they
+// run sequentially.
 func TestDocker(t *testing.T) {
-	run(t, "testdata/docker-bases.sh", "../bin/kctl") // it refuses any other engine
+	run(t, "testdata/docker-bases.sh", "../bin/kctl") // it rejects any other engine
 
 	t.Run("ComposeFile", composeFileWorks) // first, because it must build its own image
 	builds, start, _ := strings.Cut(manualBlock(t, "docker build"), "docker network")
@@ -56,7 +56,7 @@ func (p *project) addClient(network string) {
 	p.client = p.machineOf(p.host.sh("docker inspect -f {{.State.Pid}} " + id))
 }
 
-// awaitOutput waits until a script succeeds with a text in its output.
+// awaitOutput waits until a script succeeds with the given text in its output.
 func (m *machine) awaitOutput(script, text string) {
 	m.net.t.Helper()
 	eventually(m.net.t, func() error {
@@ -116,7 +116,8 @@ func manualWorks(t *testing.T, start, uid string) {
 	p.host.requireRecords("localhost:9092", "outside", "inside")
 }
 
-// Kafka's tools wait for a broker, and only a container that is meant to have one needs it for its health.
+// Kafka's tools wait for a broker, and the health check requires a broker only in a container that
+// is meant to run one.
 func toolsWorkBesideBrokers(t *testing.T) {
 	const compose = "docker compose -p t -f testdata/compose-apache-3-nodes.yml -f testdata/compose-tools.yml "
 	host := onDocker(t).host
@@ -138,7 +139,8 @@ func toolsWorkBesideBrokers(t *testing.T) {
 	contains(t, host.sh("docker logs -f t-setup-1"), "Created topic orders")
 }
 
-// The manual's program, also in the library's default mode, which starts ZooKeeper.
+// testcontainersWorks runs the manual's program, also in the library's default mode, which starts
+// ZooKeeper.
 func testcontainersWorks(t *testing.T) {
 	onDocker(t).host.sh(manualBlock(t, "docker tag"))
 	program := manualBlock(t, "from testcontainers") + `

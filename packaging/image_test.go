@@ -23,8 +23,8 @@ func single(t *testing.T, s service) (*project, *container) {
 	return p, p.start("kafka")
 }
 
-// requireServing checks with kcat that the brokers have these addresses on the host and on the containers' network, and that
-// each side reads what the other wrote.
+// requireServing checks with kcat that the brokers advertise these addresses on the host and on the
+// containers' network, and that each side can consume what the other produced.
 func (p *project) requireServing(outside, inside string) {
 	p.t.Helper()
 	for _, c := range p.containers {
@@ -41,7 +41,7 @@ func (p *project) requireServing(outside, inside string) {
 	p.client.requireRecords(in[0], "outside", "inside")
 }
 
-// requireDataPersists replaces all containers, and reads the records that serves wrote.
+// requireDataPersists replaces all containers, and reads the records that requireServing wrote.
 func (p *project) requireDataPersists(outside string) {
 	p.t.Helper()
 	p.down().up()
@@ -54,7 +54,8 @@ func (c *container) requireUID(uid string) {
 	contains(c.t, read(c.t, fmt.Sprintf("/proc/%d/status", c.programs()[0])), "Uid:"+strings.Repeat("\t"+uid, 4))
 }
 
-// The released image had its addresses and --data in its command, so they won over the variables.
+// The released image had its addresses and --data in its command, so they took precedence over the
+// environment variables.
 func TestVolumesOfTheReleasedImageStillWork(t *testing.T) {
 	t.Parallel()
 	released := run(t, "../scripts/released.sh", "3b7efb8") // 0.1.0
@@ -137,7 +138,7 @@ func TestWurstmeisterImageCompatibility(t *testing.T) {
 	})
 }
 
-// requireExit checks that the container ends with this status and names the cause.
+// requireExit checks that the container exits with this status and prints the cause.
 func (c *container) requireExit(status int, cause ...string) {
 	c.t.Helper()
 	if got := c.wait(); got != status {

@@ -74,7 +74,8 @@ func (k kubernetes) exportImages() {
 	run(t, buildah("commit", "--rm", pause, archive("pause"))...)
 }
 
-// in returns the terminal for a subtest. Its end shows a failure's pods, and removes the release.
+// in returns the terminal for a subtest. Its cleanup prints the pods after a failure, and removes
+// the release.
 func (k kubernetes) in(t *testing.T) kubernetes {
 	k.t = t
 	t.Cleanup(func() {
@@ -100,7 +101,7 @@ func (k kubernetes) shell(script string) []string {
 	return slices.Concat(env, []string{"KUBECONFIG=" + filepath.Join(k.dir, "kubeconfig")}, k.node.shell(script))
 }
 
-// sh allows for a script that restarts all pods, one by one.
+// sh runs a script, with a timeout that is long enough for a rolling restart of all pods.
 func (k kubernetes) sh(script string) string {
 	k.t.Helper()
 	return run(k.t, append([]string{"timeout", "10m"}, k.shell(script)...)...)
@@ -132,7 +133,7 @@ func (k kubernetes) pod(name string) (pod core.Pod) {
 	return pod
 }
 
-// resetNames empties the name server's cache. These lines of a hosts file then come first.
+// resetNames flushes the DNS server's cache. The given hosts file lines then take precedence.
 func (k kubernetes) resetNames(hosts string) {
 	write(k.t, k.dir+"/stale", hosts+"\n")
 	for _, pid := range k.node.pids() {
@@ -148,8 +149,8 @@ type load struct {
 	producer *process
 }
 
-// startLoad waits for the first records. A record has its number, the time when it was made, and
-// enough padding to pass kcat's input buffer at once.
+// startLoad starts the load and waits for the first records. A record has its number, its creation
+// time, and enough padding to fill kcat's input buffer immediately.
 func (k kubernetes) startLoad() load {
 	k.sh("rm -f stop sent")
 	k.sh("kubectl exec karst-0 -- /kctl topic create orders -p 6 -c message.timestamp.type=LogAppendTime")

@@ -42,16 +42,16 @@ func sections(t *testing.T) (all []section) {
 	return all
 }
 
-// promptingCommands matches the commands that ask before they destroy something.
+// promptingCommands matches the destructive commands that ask for confirmation.
 var promptingCommands = regexp.MustCompile(`(?m)^.*(decommission \d+|--interactive)$`)
 
-// runBlocks runs blocks as printed, and answers their questions with yes.
+// runBlocks runs shell blocks as printed, and confirms their prompts.
 func (k kubernetes) runBlocks(blocks ...string) (out string) {
 	k.t.Helper()
 	for _, block := range blocks {
 		out += k.sh(promptingCommands.ReplaceAllStringFunc(block, func(line string) string {
 			if strings.Contains(line, "/kctl") {
-				return line + " --yes" // kctl asks only on a terminal
+				return line + " --yes" // kctl prompts only on a terminal
 			}
 			return "echo y | " + line
 		}))
@@ -203,8 +203,8 @@ func (k kubernetes) zones(blocks ...string) {
 	k.spreads()
 }
 
-// spreads lets the scheduler place a second release on nodes without a kubelet. Most of them, and
-// the roomiest, are in one zone.
+// spreads has the scheduler place a second release on nodes without a kubelet. Most of the nodes,
+// including those with the most capacity, are in one zone.
 func (k kubernetes) spreads() {
 	for name, cpus := range map[string]int{"a1": 64, "a2": 64, "a3": 64, "b1": 1, "c1": 1} {
 		k.sh(fmt.Sprintf(`kubectl create -f - <<<'{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "%s",
@@ -268,7 +268,7 @@ func (k kubernetes) replaceVolume(blocks ...string) {
 		k.t.Error("the broker still has its volume")
 	}
 	k.requireOutput(claim+"{.spec.resources.requests.storage}", "200Gi")
-	// The records are read from the leaders, so broker 1 must lead again to show its copy.
+	// Records are read from the leaders, so broker 1 must lead again for its replica to be checked.
 	eventually(k.t, func() error {
 		if k.members()[1].Leaders == 0 {
 			return errors.New("broker 1 leads nothing")
@@ -280,14 +280,14 @@ func (k kubernetes) replaceVolume(blocks ...string) {
 	}
 }
 
-// loseBroker stops broker 2 and keeps it away, so that the cluster cannot become healthy.
+// loseBroker stops broker 2 and keeps it down, so that the cluster cannot become healthy.
 func (k kubernetes) loseBroker() {
 	k.sh("kubectl set image pod/karst-2 karst=" + repository + ":pause")
 	k.await("kubectl exec karst-0 -- /kctl cluster members 2 | grep -w dead")
 }
 
-// stopsWithoutHealth checks that the hooks of both running pods give up, and that neither runs into
-// its timeout. The kubelet logs what they have printed.
+// stopsWithoutHealth checks that the hooks of both running pods stop waiting, and that neither runs
+// into its timeout. The kubelet logs their output.
 func (k kubernetes) stopsWithoutHealth(stop func()) {
 	k.t.Helper()
 	before := len(read(k.t, k.dir+"/kubelet.log"))
@@ -304,7 +304,8 @@ func (k kubernetes) stopsWithoutHealth(stop func()) {
 	}
 }
 
-// secure issues the certificates in place of cert-manager. The check of a shrink must log in.
+// secure issues the certificates in place of cert-manager. The check that precedes a scale-down
+// must authenticate.
 func (k kubernetes) secure(blocks ...string) {
 	r := decode(k.t, k.sh("helm template karst packaging/chart -f packaging/chart/values-secure.yaml"))
 	r.issue(k.t)

@@ -30,8 +30,8 @@ func TestSystemdUnitIsHardenedAndAllowsRequiredSyscalls(t *testing.T) {
 			systemCalls(t, name, allowed, m[1] == "")
 		}
 	}
-	// Those that not every service makes. The broker would hide the refusal of some, and only be
-	// slower.
+	// These are system calls that not every service makes. If some of them were denied, the broker
+	// would report no error and only be slower.
 	for call := range strings.FieldsSeq(`mlock mmap msync madvise sendfile syncfs fdatasync fallocate fadvise64 flock
 		mincore pwritev fstatfs prlimit64 sched_getaffinity ioctl uname utimensat`) {
 		if !allowed[call] {

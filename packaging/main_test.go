@@ -1,6 +1,6 @@
-// Package packaging tests the images, the chart, the packages and the README as their users meet them. The tests need
-// root, buildah and the programs that scripts/packaging.sh installs; they need no registry. Only TestDocker needs a Docker
-// engine, which scripts/docker.sh starts.
+// Package packaging tests the images, the Helm chart, the Linux packages and the README the way
+// users run them. The tests need root, buildah and the programs that scripts/packaging.sh installs,
+// but no image registry. Only TestDocker needs a Docker engine, which scripts/docker.sh starts.
 package packaging
 
 import (
@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// waitTimeout bounds every wait. It is far more than needed, because the machine may be busy.
+// waitTimeout bounds every wait. It is far longer than needed, because the machine may be busy.
 const waitTimeout = 2 * time.Minute
 
 // scratch holds what all tests share: the image store and the build context.
@@ -144,7 +144,7 @@ func (p *process) ended() bool {
 
 func (p *process) signal(sig syscall.Signal) {
 	if !p.ended() {
-		_ = syscall.Kill(-p.cmd.Process.Pid, sig) // it may end just now
+		_ = syscall.Kill(-p.cmd.Process.Pid, sig) // it may have just exited
 	}
 }
 
@@ -159,7 +159,7 @@ func (p *process) wait() int {
 	return p.cmd.ProcessState.ExitCode()
 }
 
-// until is like eventually, but fails at once when the process has ended.
+// until is like eventually, but fails immediately if the process has exited.
 func (p *process) until(f func() error) {
 	p.t.Helper()
 	eventually(p.t, func() error {

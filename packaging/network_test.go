@@ -45,7 +45,7 @@ func (n *network) newMachine(ip string) *machine {
 	run(n.t, "ip", "netns", "add", m.namespace)
 	n.t.Cleanup(func() {
 		for _, pid := range m.pids() {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // it may end just now
+			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have just exited
 		}
 		run(n.t, "ip", "netns", "delete", m.namespace)
 	})
@@ -53,7 +53,8 @@ func (n *network) newMachine(ip string) *machine {
 	return m
 }
 
-// attach adds a machine that the others on the bridge know by these names. The host does not know them.
+// attach adds a machine that the others on the bridge can resolve by these names. The host cannot
+// resolve them.
 func (n *network) attach(names ...string) *machine {
 	i := len(n.hosts) + 1
 	m := n.newMachine(fmt.Sprintf("172.18.0.%d", i))
@@ -105,7 +106,8 @@ func (m *machine) sh(script string) string {
 	return run(m.net.t, append([]string{"timeout", fmt.Sprint(waitTimeout.Seconds())}, m.shell(script)...)...)
 }
 
-// awaitBrokers waits until kcat, given any one of the addresses, lists exactly these brokers.
+// awaitBrokers waits until kcat, bootstrapped from any one of the addresses, lists exactly these
+// brokers.
 func (m *machine) awaitBrokers(brokers ...string) {
 	m.net.t.Helper()
 	for _, bootstrap := range brokers {
@@ -126,7 +128,7 @@ func (m *machine) produce(bootstrap, value string) {
 	m.sh("echo " + value + " | kcat -P -X enable.idempotence=true -t orders -p 0 -b " + bootstrap)
 }
 
-// requireRecords checks that the records that produce wrote are these.
+// requireRecords checks that the records written by produce are exactly these.
 func (m *machine) requireRecords(bootstrap string, values ...string) {
 	m.net.t.Helper()
 	got := m.sh(fmt.Sprintf("kcat -C -q -t orders -p 0 -o beginning -c %d -b %s", len(values), bootstrap))

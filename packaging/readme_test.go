@@ -27,13 +27,14 @@ func (c clone) runLine(line string) string {
 	return c.sh("cd " + c.dir + "; " + c.env + line)
 }
 
-// build is typed without a deadline, for a line that compiles.
+// build is like runLine but has no deadline, for a line that compiles code.
 func (c clone) build(line string) string {
 	c.net.t.Helper()
 	return run(c.net.t, c.shell("cd "+c.dir+"; "+c.env+line)...)
 }
 
-// serve types a line that goes on running, and returns the indented lines that it prints below the heading.
+// serve starts a long-running command line, and returns the indented lines that it prints below the
+// heading.
 func (c clone) serve(line, heading, last string) (*process, []string) {
 	p := background(c.net.t, line, c.shell("cd "+c.dir+"; unset KCTL; "+c.env+line)...)
 	p.waitForOutput(last)
@@ -101,7 +102,7 @@ func manualBlock(t *testing.T, beginning string) string {
 	return ""
 }
 
-// TestReadme types every line of the README's code blocks, in order.
+// TestReadme runs every line of the README's code blocks, in order.
 func TestReadme(t *testing.T) {
 	t.Parallel()
 	c := newClone(t)
@@ -152,8 +153,8 @@ func (c clone) showsConsole(text string) {
 	contains(c.net.t, c.sh("curl -fsS --noproxy '*' "+url), "Overview")
 }
 
-// formsCluster types a line on each named machine. As on Debian and Ubuntu, a machine's own name
-// is 127.0.1.1 in its hosts file.
+// formsCluster runs a line on each named machine. As on Debian and Ubuntu, a machine's own name is
+// 127.0.1.1 in its hosts file.
 func (c clone) formsCluster(lines map[string]string) {
 	t := c.net.t
 	machines := map[string]*machine{}

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestTutorial types the shell blocks of docs/tutorial.md into one shell, and opens its links to
-// the console in between. A text block is part of what the block before it prints.
+// TestTutorial runs the shell blocks of docs/tutorial.md in one shell, and opens the page's console
+// links in between. A text block must be part of the output of the block before it.
 func TestTutorial(t *testing.T) {
 	t.Parallel()
 	const endOfBlock = "-- end of block --\n"
@@ -56,7 +56,7 @@ func TestTutorial(t *testing.T) {
 	}
 }
 
-// TestConcepts types the shell blocks of docs/concepts.md into one shell.
+// TestConcepts runs the shell blocks of docs/concepts.md in one shell.
 func TestConcepts(t *testing.T) {
 	t.Parallel()
 	script := manualShellPrelude(t)
@@ -76,8 +76,8 @@ func TestConcepts(t *testing.T) {
 	}
 }
 
-// manualShellPrelude begins a script for a reader who has selected the profile of another cluster. Each
-// command that fails prints a line with FAILED.
+// manualShellPrelude begins a script for a user who has selected the profile of another cluster.
+// Each command that fails prints a line with FAILED.
 func manualShellPrelude(t *testing.T) string {
 	t.Helper()
 	bin := t.TempDir()
@@ -91,7 +91,7 @@ func manualShellPrelude(t *testing.T) string {
 		`set +e; trap 'echo "FAILED with $?: $BASH_COMMAND"' ERR` + "\n"
 }
 
-// linesPattern matches whole lines that follow each other. Spaces may vary, and "..." is any text.
+// linesPattern matches consecutive whole lines. Spaces may vary, and "..." matches any text.
 func linesPattern(text string) *regexp.Regexp {
 	pattern := "(?m)"
 	for line := range strings.Lines(text) {

@@ -15,7 +15,8 @@ import (
 	"github.com/karstlog/karst/protocol/errorstats"
 )
 
-// Pauses of the accept loop while the process has no descriptors left, or the system no memory.
+// The backoff of the accept loop while the process is out of file descriptors, or the system is out
+// of memory.
 const (
 	minAcceptBackoff = 5 * time.Millisecond
 	maxAcceptBackoff = time.Second
@@ -51,7 +52,7 @@ func (s *Server) accept(ctx context.Context, l *listener, g *sync.WaitGroup) err
 	}
 }
 
-// admit registers a connection, or resets it at once when there are too many.
+// admit registers a connection, or resets it immediately if a connection limit has been reached.
 func (s *Server) admit(ctx context.Context, l *listener, nc net.Conn) *conn {
 	ip := addrPort(nc.RemoteAddr()).Addr()
 	s.mu.Lock()
@@ -75,7 +76,7 @@ func (s *Server) admit(ctx context.Context, l *listener, nc net.Conn) *conn {
 	s.mu.Unlock()
 	if reached != noLimit {
 		s.opts.ErrorStats.AddRejectedConn(errorstats.Caller{Host: ip}, name, why)
-		if s.limitLines.allow(s.now(), 1) { // at once, since kctl cannot connect to ask
+		if s.limitLines.allow(s.now(), 1) { // logged immediately, since kctl cannot connect to ask
 			s.log.Warn("rejecting connections because a connection limit was reached", "listener", l.Name, "reason", why)
 		}
 		reason := "max_connections"
@@ -89,7 +90,7 @@ func (s *Server) admit(ctx context.Context, l *listener, nc net.Conn) *conn {
 	return nil
 }
 
-// connectionLimit names a limit of connections.
+// connectionLimit identifies one of the connection limits.
 type connectionLimit int8
 
 const (
@@ -99,8 +100,8 @@ const (
 	addressLimit
 )
 
-// reachedLimitLocked returns the connection limit, if any, that refuses a new connection from ip on
-// l.
+// reachedLimitLocked returns the connection limit, if any, that a new connection from ip on l would
+// exceed.
 func (s *Server) reachedLimitLocked(l *listener, ip netip.Addr) connectionLimit {
 	if l.exempt {
 		return noLimit
@@ -174,7 +175,7 @@ func (s *Server) connections() []*conn {
 	return slices.Collect(maps.Keys(s.mu.conns))
 }
 
-// now is the time since the server was made; never zero.
+// now returns the time since the server was created. It is never zero.
 func (s *Server) now() time.Duration { return max(1, time.Since(s.started)) }
 
 // enforceTimeouts ends connections whose peer has stalled or is gone. It enforces the timeouts of

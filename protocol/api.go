@@ -13,29 +13,31 @@ import (
 type API struct {
 	Key, Min, Max int16
 
-	// Serve runs on the connection's reading goroutine. The next request starts when it returns. The
-	// call is answered then or later; see Call. A Serve that waits holds up only the requests behind
-	// it: earlier answers have been written before it is called, unless burst is set.
+	// Serve runs on the connection's reading goroutine, and the next request starts when it
+	// returns. It may respond to the call before it returns or later; see Call. A Serve that waits
+	// delays only the requests behind it: earlier responses are written before it is called, unless
+	// nonBlocking is set.
 	Serve func(*Call)
 
-	// Observe, if set, sees each decoded request with its response, just before Reply sends that.
-	// It must not wait.
+	// Observe, if set, is called with each decoded request and its response, just before Reply
+	// sends the response. It must not block.
 	Observe func(*Call, kmsg.Request, kmsg.Response)
 
 	// MaxBodyBytes is the largest body that is decoded. 0 means 4 MiB, which is plenty unless a
 	// request carries opaque client data. A larger one closes the connection.
 	MaxBodyBytes int
 
-	// nonBlocking delays completed responses until Serve returns, so that several share one write. Set it only for handlers that
-	// never block.
+	// nonBlocking delays completed responses until Serve returns, so that several share one write.
+	// Set it only for handlers that never block.
 	nonBlocking bool
 
 	sequential bool // see Sequential
 }
 
-// Sequential returns the API with requests that begin only when the connection's earlier ones are
-// answered, as all requests do in Kafka. It is for requests that read offsets: behind a waiting
-// fetch or commit, they would otherwise report older offsets than the response before theirs.
+// Sequential returns a copy of the API whose requests start only after the connection's earlier
+// requests have been responded to, as all requests do in Kafka. It is for requests that read
+// offsets: behind a waiting fetch or commit, they would otherwise report older offsets than the
+// preceding response.
 func (a API) Sequential() API {
 	a.sequential = true
 	return a
@@ -77,8 +79,8 @@ type apiEntry struct {
 	metrics  *apiMetrics
 }
 
-// apiTable finds an API by its key. Kafka's keys are below 128 and index an array. The few private
-// keys are in a short list.
+// apiTable finds an API by its key. Kafka's keys are below 128 and index an array. Karst's own keys
+// are in a short list.
 type apiTable struct {
 	low       [128]*apiEntry
 	karstAPIs []*apiEntry // keys of 10000 and more, by key
@@ -91,7 +93,8 @@ var kafkaSpelling = strings.NewReplacer(
 // KafkaName turns kmsg's name of an API, which Karst's own metrics use, into Apache Kafka's.
 func KafkaName(api string) string { return kafkaSpelling.Replace(api) }
 
-// firstKarstKey is the first of the keys that Apache Kafka will never use. They are listed to kctl only.
+// firstKarstKey is the first of Karst's own API keys, which Apache Kafka will never use.
+// ApiVersions lists them only to kctl.
 const firstKarstKey = 10000
 
 func newTable(apis []API) (*apiTable, error) {
@@ -142,7 +145,7 @@ func (t *apiTable) find(key int16) *apiEntry {
 }
 
 // firstFlexibleVersion returns the first version with tagged fields (KIP-482), according to kmsg.
-// Private keys always have them.
+// Karst's own APIs always have them.
 func (a API) firstFlexibleVersion() int16 {
 	req := kmsg.RequestForKey(a.Key)
 	if req == nil {

@@ -14,14 +14,15 @@ const (
 	keyAPIVersions = 18
 )
 
-// Codes that ApiVersions answers with. It is the one API that this package serves itself.
+// The error codes of ApiVersions, which is the only API that this package serves itself.
 const (
 	codeUnsupportedVersion = 35
 	codeInvalidRequest     = 42
 	codeRebootstrap        = 129
 )
 
-// kctlClientName is the only client software name whose ApiVersions response lists the private APIs.
+// kctlClientName is the only client software name whose ApiVersions response lists Karst's own
+// APIs.
 const kctlClientName = "kctl"
 
 // apiVersions serves ApiVersions, key 18, versions 0-5, from the table.
@@ -97,8 +98,8 @@ func (c *Call) setClientSoftware(name, version string) {
 	c.conn.info.Store(&info)
 }
 
-// truncatedCopy returns a copy of a name's start, so that a connection does not keep a whole
-// request.
+// truncatedCopy returns a copy of the beginning of a name, so that a connection does not retain a
+// whole request.
 func truncatedCopy(name string) string { return strings.Clone(name[:min(len(name), maxInternedBytes)]) }
 
 // The APIs of these features are listed in ApiVersions only while the feature is finalized

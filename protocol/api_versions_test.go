@@ -15,7 +15,8 @@ func apiVersions(version int16, name, software string) *kmsg.ApiVersionsRequest 
 	return r
 }
 
-// requestAPIVersions sends ApiVersions and reads the answer in the version it is in. The header never has tags.
+// requestAPIVersions sends ApiVersions and decodes the response in the given version. The response
+// header never has tags.
 func requestAPIVersions(c *peer, req *kmsg.ApiVersionsRequest, responseVersion int16) *kmsg.ApiVersionsResponse {
 	c.t.Helper()
 	c.send(request(1, req))
@@ -57,7 +58,8 @@ func TestApiVersionsListsRegisteredAPIs(t *testing.T) {
 	}
 }
 
-// The answer to a version from the future is in version 0 and names the range of this API; the connection stays open.
+// A request of an unknown, newer version gets a version 0 response with the supported range of
+// ApiVersions. The connection stays open.
 func TestTooNewApiVersionsGetsVersionZeroResponse(t *testing.T) {
 	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute()}})
 	c := dial(t, addr)

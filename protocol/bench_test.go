@@ -16,7 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// startNoopServer runs this binary as a server of its own and returns its address and a clock of its processor time.
+// startNoopServer runs this binary as a server in a separate process. It returns the server's
+// address and a function that reads its CPU time.
 func startNoopServer(b *testing.B) (addr string, cpuNanos func() int64) {
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), serverEnv+"=1")
@@ -43,7 +44,7 @@ func startNoopServer(b *testing.B) (addr string, cpuNanos func() int64) {
 	return strings.TrimSpace(line), func() int64 { return processorTime(cmd.Process.Pid) }
 }
 
-// processorTime sums what the threads of a process have run.
+// processorTime sums the CPU time of a process's threads.
 func processorTime(pid int) (sum int64) {
 	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
 	for _, name := range files {
@@ -54,8 +55,9 @@ func processorTime(pid int) (sum int64) {
 	return sum
 }
 
-// BenchmarkNoopServer measures what the server itself costs: frames of Produce in, a fixed answer out. Its processor
-// time per request is the figure; the time per operation includes the clients.
+// BenchmarkNoopServer measures the overhead of the server itself, with Produce requests and a fixed
+// response. The relevant result is the server's CPU time per request; the time per operation
+// includes the clients.
 func BenchmarkNoopServer(b *testing.B) {
 	for _, bm := range []struct{ conns, inFlight, size int }{
 		{1, 1, 200}, {1, 5, 200}, {50, 5, 200}, {1, 5, 16 << 10}, {6, 5, 16 << 10}, {1, 5, 96 << 10}, {1, 5, 1 << 20},
@@ -79,7 +81,8 @@ func BenchmarkNoopServer(b *testing.B) {
 	}
 }
 
-// load sends requests, so many in flight, each in its own write as clients do, until none are left.
+// load sends requests until none are left. It keeps inFlight of them in flight, and sends each in
+// its own write, as clients do.
 func load(b *testing.B, addr string, frame []byte, inFlight int, left *atomic.Int64) {
 	nc, err := net.Dial("tcp", addr)
 	if err != nil {

@@ -13,7 +13,8 @@ const (
 	// smallBytes is the size of the buffer that each connection may always use outside the memory
 	// budget (its allowance). It is enough for small requests such as heartbeats.
 	smallBytes = 4 << 10
-	// chunkBytes is how much a connection reads at once. Requests up to this size share a chunk.
+	// chunkBytes is how much a connection reads with one system call. Requests up to this size
+	// share a buffer, called a chunk.
 	chunkBytes = 64 << 10
 
 	minClass = 12 // 4 KiB
@@ -36,7 +37,8 @@ type buffers struct {
 	}
 }
 
-// buffer holds one large frame or several small ones. The reader and each call whose body lies here hold a reference.
+// buffer holds one large frame or several small ones. It is reference-counted: the reader holds a
+// reference, and so does each call whose body is in it.
 type buffer struct {
 	owner       *buffers
 	bytes       []byte
@@ -81,7 +83,7 @@ func (p *buffers) unbudgetedBuffer(taken *atomic.Bool) *buffer {
 	return b
 }
 
-// make returns a buffer of size(n) bytes, which takes over the memory reservation.
+// make returns a buffer of bufferCapacity(n) bytes, which takes over the memory reservation.
 func (p *buffers) make(n int, reservation memory.Reservation) *buffer {
 	var b *buffer
 	if c := sizeClass(n); c > maxClass {

@@ -10,10 +10,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Call is a request in flight. A handler keeps it until it is answered; each call is answered once,
-// by Reply, ReplyProduce, ReplyFetch, ReplyShareFetch, NoReply or Fail, from any goroutine. A second
-// answer is a bug and panics. Answering a call whose connection is gone is not an error: what the
-// answer held is released.
+// Call is a request in flight. A handler keeps it until it responds. Each call is completed exactly
+// once, from any goroutine, by Reply, ReplyProduce, ReplyFetch, ReplyShareFetch, NoReply or Fail. A
+// second response is a bug and panics. Responding to a call whose connection has closed is not an
+// error: the response's resources are released.
 type Call struct {
 	conn           *conn
 	api            *apiEntry
@@ -31,12 +31,12 @@ type Call struct {
 	annotations atomic.Pointer[callAnnotations]
 
 	throttle  time.Duration
-	heldBytes int // bytes that the handler keeps until it answers; see ChargeMemory
+	heldBytes int // bytes that the handler retains until it responds; see ChargeMemory
 
 	intendedWait atomic.Int64 // a time.Duration; see MayWaitUntil
 
 	responded atomic.Bool
-	done      bool          // the call is answered; guarded by replies.mu
+	done      bool          // the call is complete; guarded by replies.mu
 	next      *Call         // the next call in the connection's replies queue
 	out       *ResponseBody // nil: nothing is sent
 	charged   int           // bytes charged to the connection's backlog, under the same lock
@@ -54,8 +54,8 @@ type ConnInfo struct {
 	ClientVersion string
 }
 
-// Ctx ends when the connection does. A handler that parks a call must watch it, so that nothing waits for a client that is
-// gone.
+// Ctx returns a context that is cancelled when the connection closes. A handler that parks a call
+// must watch it, so that nothing waits for a client that has disconnected.
 func (c *Call) Ctx() context.Context { return c.conn.ctx }
 
 // Key is the API key.
@@ -67,14 +67,14 @@ func (c *Call) Version() int16 { return c.version }
 // ClientID is the header's client id; a null one is "".
 func (c *Call) ClientID() string { return c.clientID }
 
-// Conn tells where the call came from.
+// Conn describes the connection on which the call arrived.
 func (c *Call) Conn() *ConnInfo { return c.conn.info.Load() }
 
-// Received is when the frame was complete.
+// Received returns the time at which the whole frame had been read.
 func (c *Call) Received() time.Time { return c.received }
 
-// Reply answers with a message of kmsg in the request's version. It is encoded before Reply returns, so the caller may
-// use it again.
+// Reply responds with a kmsg message in the request's version. The message is encoded before Reply
+// returns, so the caller may reuse it.
 func (c *Call) Reply(resp kmsg.Response) {
 	if resp.Key() != c.api.Key {
 		panic(fmt.Sprintf("protocol: request %d answered with response %d", c.api.Key, resp.Key()))
@@ -93,7 +93,7 @@ func (c *Call) Reply(resp kmsg.Response) {
 	c.replyEncoded(resp)
 }
 
-// replyEncoded answers with r in r's own version.
+// replyEncoded responds with r in r's own version.
 func (c *Call) replyEncoded(r kmsg.Response) {
 	p := NewResponseBody()
 	body, err := AppendResponse(p.buf, r)
@@ -106,7 +106,7 @@ func (c *Call) replyEncoded(r kmsg.Response) {
 	c.respond(r, p)
 }
 
-// ReplyProduce answers a Produce request. The response may be used again when it returns.
+// ReplyProduce responds to a Produce request. The caller may reuse r when it returns.
 func (c *Call) ReplyProduce(r *ProduceResponse) {
 	c.reportErrors(r.responseErrors())
 	p := NewResponseBody()
@@ -118,8 +118,8 @@ func (c *Call) ReplyProduce(r *ProduceResponse) {
 	c.respond(r, p)
 }
 
-// ReplyFetch answers a Fetch request; the response's file ranges belong to the answer from here on. The rest of the
-// response may be used again when it returns.
+// ReplyFetch responds to a Fetch request, and takes ownership of the file ranges in r. The caller
+// may reuse the rest of r when it returns.
 func (c *Call) ReplyFetch(r *FetchResponse) {
 	c.reportErrors(r.responseErrors())
 	p := NewResponseBody()
@@ -131,7 +131,7 @@ func (c *Call) ReplyFetch(r *FetchResponse) {
 	c.respond(r, p)
 }
 
-// NoReply ends a call that gets no answer: Produce with acks=0.
+// NoReply completes a call that gets no response: Produce with acks=0.
 func (c *Call) NoReply() { c.respond(nil, nil) }
 
 // respond completes the call with the body p, which is the encoding of resp, and takes ownership of
@@ -141,7 +141,8 @@ func (c *Call) respond(resp any, p *ResponseBody) {
 	c.conn.finish(c, p)
 }
 
-// Fail closes the connection instead of answering. Earlier responses are still sent if they are complete.
+// Fail closes the connection instead of responding. Earlier responses are still sent if they are
+// complete.
 func (c *Call) Fail(reason error) {
 	c.reportErrors([]ResponseError{{Code: CodeClosed, Err: reason}})
 	c.markResponded(nil)
@@ -155,13 +156,14 @@ func (c *Call) FailProduce(r *ProduceResponse, reason error) {
 	c.conn.fail(c, reason)
 }
 
-// Schedule runs f soon on the connection's own second goroutine, without locks held. It never waits, so it may be called under
-// any lock. f does not run if the connection has ended or ends first: use Ctx for cleanup. Functions of one connection run
-// one after the other, but concurrently with the handler of a newer request.
+// Schedule runs f soon on the connection's second goroutine, with no locks held. It never blocks,
+// so it may be called under any lock. f does not run if the connection closes first: use Ctx for
+// cleanup. The functions of one connection run one at a time, but concurrently with the handler of
+// a newer request.
 func (c *Call) Schedule(f func()) { c.conn.schedule(f) }
 
-// ReleaseBody says that the frame is no longer needed: every byte slice of the request is invalid from here on. A call
-// that is answered releases its body by itself.
+// ReleaseBody releases the request's frame, which invalidates every byte slice of the request.
+// Completing a call releases its body automatically.
 func (c *Call) ReleaseBody() {
 	if f := c.frame.Swap(nil); f != nil {
 		c.body = nil // or it would keep the buffer from being collected
@@ -169,8 +171,9 @@ func (c *Call) ReleaseBody() {
 	}
 }
 
-// ReleaseRequest is ReleaseBody, and also ends the life of a ProduceRequest or FetchRequest. A handler that parks the call
-// calls it first, so that the request's memory is not held meanwhile.
+// ReleaseRequest is like ReleaseBody, and also returns a ProduceRequest or FetchRequest to its
+// pool. A handler that parks the call calls it first, so that the request's memory is not held
+// meanwhile.
 func (c *Call) ReleaseRequest() {
 	c.ReleaseBody()
 	if pooled, ok := c.request.(recycler); ok {
@@ -194,6 +197,6 @@ func (c *Call) responseHeaderHasTags() bool {
 	return c.version >= c.api.flexible && c.api.Key != keyAPIVersions
 }
 
-// Body returns the request's undecoded body, for a wrapper around API.Serve. It is valid until the wrapped Serve is
-// called or the call is answered.
+// Body returns the request's undecoded body, for a wrapper around API.Serve. It is valid until the
+// wrapped Serve is called or the call is completed.
 func (c *Call) Body() []byte { return c.body }

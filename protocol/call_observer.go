@@ -2,15 +2,15 @@ package protocol
 
 import "github.com/twmb/franz-go/pkg/kmsg"
 
-// CallObserver learns how a call has ended.
+// CallObserver is notified of the outcome of a call.
 type CallObserver interface {
-	// OnComplete is called once, before the response is sent. results has an element for each entry of
-	// the response, in their order, with the code 0 for a success. resp is nil if the call has ended
-	// in another way than by Reply, and req if it was not decoded. Answered must not wait.
+	// OnComplete is called once, before the response is sent. results has an element for each entry
+	// of the response, in order, with the code 0 for a success. resp is nil if the call was not
+	// completed by Reply, and req is nil if the request was not decoded. OnComplete must not block.
 	OnComplete(req kmsg.Request, resp kmsg.Response, results []ResponseError)
 }
 
-// Observer returns the call's witness. If there is none yet, create makes it.
+// Observer returns the call's observer. If there is none yet, it calls create.
 func (c *Call) Observer(create func() CallObserver) CallObserver {
 	n := c.lockedAnnotations()
 	defer n.mu.Unlock()

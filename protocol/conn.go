@@ -30,7 +30,7 @@ type conn struct {
 	srv           *Server
 	l             *listener
 	nc            net.Conn
-	ctx           context.Context // what Call.Ctx gives
+	ctx           context.Context // returned by Call.Ctx
 	cancel        context.CancelFunc
 	info          atomic.Pointer[ConnInfo]
 	frames        frameReader
@@ -42,10 +42,10 @@ type conn struct {
 
 	tls          atomic.Pointer[tlsSocket] // nil: plain text, or still in the handshake
 	sasl         *saslSession              // nil: the listener has no SASL
-	authDeadline atomic.Int64              // deadline for the TLS handshake and the first login, in the time of Server.now; 0: none
+	authDeadline atomic.Int64              // deadline for the TLS handshake and the first authentication, in the time of Server.now; 0: none
 
 	identity           atomic.Pointer[Identity]
-	checkRevoked       atomic.Pointer[RevocationCheck] // reports whether the login has been revoked
+	checkRevoked       atomic.Pointer[RevocationCheck] // reports whether the credentials have been revoked
 	closeAfterResponse atomic.Bool                     // see Call.CloseAfterResponse
 	mutedUntil         atomic.Int64                    // in the time of Server.now; 0: not throttled
 
@@ -134,8 +134,8 @@ func (c *conn) serve() (reason error) {
 }
 
 // serveTurn handles requests until the connection should yield the CPU. It reports whether the turn
-// was heavy: its requests or responses were large, or more requests are buffered. queued says that
-// the connection has just waited in the cpuHeavyQueue.
+// was heavy: its requests or responses were large, or more requests are buffered. queued indicates
+// that the connection has just waited in the cpuHeavyQueue.
 func (c *conn) serveTurn(queued bool) (heavy bool, err error) {
 	requests, bytes, flushed := 0, 0, 0
 	var contendedAt time.Duration
@@ -220,7 +220,7 @@ func (c *conn) waitForSentResponse() error {
 	}
 }
 
-// sendEarlierResponses writes the responses that must leave before the call begins.
+// sendEarlierResponses writes the responses that must be sent before the call starts.
 func (c *conn) sendEarlierResponses(call *Call) error {
 	if call.api.nonBlocking {
 		return nil
@@ -300,7 +300,7 @@ func (c *conn) releaseBigBodySlot(call *Call) {
 	}
 }
 
-// finish, fail and later are the callbacks of a Call.
+// finish, fail and schedule are the callbacks of a Call.
 func (c *conn) finish(call *Call, p *ResponseBody) { c.replies.finish(call, p) }
 func (c *conn) schedule(f func())                  { c.replies.schedule(f) }
 func (c *conn) fail(call *Call, reason error) {

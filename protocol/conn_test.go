@@ -28,7 +28,7 @@ func TestResponsesAreSentInRequestOrder(t *testing.T) {
 	const n = 40
 	for i := range int32(n) {
 		if i%4 == 3 {
-			c.send(request(i, metadata())) // answered inline, behind parked ones
+			c.send(request(i, metadata())) // completed inline, behind parked calls
 			continue
 		}
 		c.send(request(i, kmsg.NewPtrHeartbeatRequest()))
@@ -63,7 +63,8 @@ func TestSecondResponsePanics(t *testing.T) {
 	}
 }
 
-// No bytes for acks=0, and the answers behind it are not held up; one that fails closes the connection.
+// Nothing is sent for acks=0, and later responses are not delayed. A failed request with acks=0
+// closes the connection.
 func TestProduceWithAcksZeroGetsNoResponse(t *testing.T) {
 	route := RouteProduce(0, 13, func(c *Call, r *ProduceRequest) {
 		switch {
@@ -169,7 +170,8 @@ func TestScheduleRunsOnTheConnectionAndMayBeCalledUnderLocks(t *testing.T) {
 	}
 }
 
-// What a handler parks must learn that its client is gone, also when the socket is not read any more.
+// A parked call must learn that its client has disconnected, even when the socket is no longer
+// being read.
 func TestContextEndsWithTheConnection(t *testing.T) {
 	for _, sent := range []int{1, 8} {
 		t.Run(fmt.Sprintf("%d in flight of 4", min(sent, 4)), func(t *testing.T) {
@@ -251,7 +253,7 @@ func TestHeaderVariants(t *testing.T) {
 	}
 }
 
-// Each of these ends its own connection and no other.
+// Each of these requests closes its own connection and no other.
 func TestInvalidRequestClosesTheConnection(t *testing.T) {
 	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute(), RouteProduce(3, 13, nil), RouteFetch(4, 18, nil)}})
 	meta := func(version int, rest ...[]byte) []byte {
@@ -319,7 +321,8 @@ func TestRequestSentByteByByteIsServed(t *testing.T) {
 	}
 }
 
-// Frames of all sizes, cut at any place, arrive whole: buffers are shared, left, grown and replaced on the way.
+// Frames of all sizes arrive intact, wherever the writes split them. That exercises sharing,
+// releasing and replacing buffers.
 func TestFramesOfAllSizes(t *testing.T) {
 	testkit.Slow(t)
 	for _, budget := range []int64{1, 100 << 10, 64 << 20} {
@@ -369,8 +372,9 @@ func TestFramesOfAllSizes(t *testing.T) {
 	}
 }
 
-// A burst of large answers leaves piece by piece, although nothing of it lies in memory: the reader goes on only when
-// less than a megabyte of answers is ready. The third request is being worked on while the first answer is read.
+// The large responses to pipelined requests are sent incrementally, although none of their bytes
+// are in memory: the reader continues only while less than a megabyte of responses is pending. The
+// third request is being handled while the client reads the first response.
 func TestLargeResponsesAreSentBeforeAllPipelinedRequestsAreServed(t *testing.T) {
 	read := make(chan struct{})
 	route := RouteProduce(0, 13, func(c *Call, r *ProduceRequest) {
@@ -398,7 +402,7 @@ func TestLargeResponsesAreSentBeforeAllPipelinedRequestsAreServed(t *testing.T) 
 	}
 }
 
-// Requests that were read of a client which has gone are not served any more.
+// Buffered requests are not served once their client has disconnected.
 func TestBufferedRequestsOfDisconnectedClientAreSkipped(t *testing.T) {
 	var served atomic.Int32
 	t.Cleanup(func() { // once the server has ended

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// maxBodyBytes is the largest body of a request that carries no records, unless its API says otherwise. A Metadata request for 100,000 topics has
-	// 3 MiB.
+	// maxBodyBytes is the largest body of a request that carries no records, unless its API sets
+	// another limit. A Metadata request for 100,000 topics has 3 MiB.
 	maxBodyBytes = 4 << 20
 	// bigBodyBytes is the size from which the server decodes only one body at a time. Arrays of
 	// two-byte elements become slices of structs and maps of tags, at worst some 100 times as
@@ -25,8 +25,8 @@ const (
 	decodedFactor = 4
 	// maxEntries is how many topics, and how many partitions, a Produce or Fetch request may name.
 	maxEntries = 1 << 17
-	// maxPooledEntries is how many topics or partitions a pooled request keeps allocated for reuse. The
-	// server handles only one request at a time that names more than that.
+	// maxPooledEntries is how many topics or partitions a pooled request keeps allocated for reuse.
+	// The server handles only one request at a time that names more than that.
 	maxPooledEntries = 4096
 )
 

@@ -15,11 +15,11 @@ var ErrStalled = errors.New("peer stalled")
 // errUnread reports a peer that leaves responses unread while memory for them is short.
 var errUnread = fmt.Errorf("%w: its unread responses are holding memory that other connections need", ErrStalled)
 
-// ErrIdle is a connection without a request for longer than connections.max.idle.ms.
+// ErrIdle reports a connection that has sent no request for longer than connections.max.idle.ms.
 var ErrIdle = errors.New("connection idle")
 
-// FrameSizeError is a frame that announces an impossible length: negative, too short for a header, or over
-// socket.request.max.bytes. A web browser's "GET " is one of those, too.
+// FrameSizeError reports a frame with an invalid length: negative, too short for a header, or above
+// socket.request.max.bytes. A web browser's "GET " also reads as such a length.
 type FrameSizeError struct {
 	Size     int32
 	MaxBytes int
@@ -29,15 +29,15 @@ func (e *FrameSizeError) Error() string {
 	return fmt.Sprintf("invalid request size of %d bytes: expected 10 to %d", e.Size, e.MaxBytes)
 }
 
-// UnsupportedError is a request whose key or version the table does not serve.
+// UnsupportedError reports a request whose API key or version the server does not support.
 type UnsupportedError struct{ Key, Version int16 }
 
 func (e *UnsupportedError) Error() string {
 	return fmt.Sprintf("api key %d version %d is not supported", e.Key, e.Version)
 }
 
-// ShortFileError is a file range that had fewer bytes than the answer's header declared. The connection is closed, because
-// the client would read the following bytes as records.
+// ShortFileError reports a file range that had fewer bytes than the response's header declared. The
+// connection is closed, because the client would read the following bytes as records.
 type ShortFileError struct{ Want, Got int64 }
 
 func (e *ShortFileError) Error() string {

@@ -6,11 +6,11 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// FetchRequest is a Fetch request, versions 0 to 18. It is valid until ReleaseRequest or the answer; its frame is
-// released before Serve is called. Strings are copies and may be kept. Fields that a version lacks have the default
-// that Kafka's schema gives them.
+// FetchRequest is a Fetch request, versions 0 to 18. It is valid until ReleaseRequest is called or
+// the call is completed; its frame is released before Serve is called. Strings are copies and may
+// be kept. Fields that a version does not have are set to the default from Kafka's schema.
 type FetchRequest struct {
-	ReplicaID    int32 // -1: a client (from v15 on out of the replica state tag, KIP-903)
+	ReplicaID    int32 // -1: a client (from v15 on, in the replica state tag, KIP-903)
 	ReplicaEpoch int64 // v15+; -1: none
 	MaxWait      time.Duration
 	MinBytes     int32
@@ -29,14 +29,14 @@ type FetchRequest struct {
 	indexes    []int32          // backing array of the partitions in Forgotten
 }
 
-// FetchTopic names its topic up to v12 and gives its id from v13 on.
+// FetchTopic identifies its topic by name up to v12, and by id from v13 on.
 type FetchTopic struct {
 	Name       string
 	ID         uuid.UUID
 	Partitions []FetchPartition
 }
 
-// FetchPartition says from where and how much to read of one partition.
+// FetchPartition specifies the offset and the maximum size to read from one partition.
 type FetchPartition struct {
 	Index            int32
 	CurrentEpoch     int32 // v9+; -1: not checked
@@ -72,7 +72,8 @@ func RouteFetch(minVersion, maxVersion int16, serve func(*Call, *FetchRequest)) 
 	}}
 }
 
-// FetchResponse answers a Fetch request in any version; fields that a version lacks are left out.
+// FetchResponse is the response to a Fetch request of any version. Fields that a version does not
+// have are omitted.
 type FetchResponse struct {
 	ThrottleTime time.Duration
 	ErrorCode    int16 // v7+
@@ -112,31 +113,34 @@ type FetchPartitionResult struct {
 	Aborted       []AbortedTransaction // v4+; nil is sent as null, which is right for read uncommitted
 	Preferred     int32                // v11+; replica to read from, if HasPreferred; sent as -1 otherwise
 	HasPreferred  bool
-	Records       FileRange // owned by the answer from EncodeFetch on
+	Records       FileRange // EncodeFetch takes ownership
 	Bytes         []byte    // copied by EncodeFetch
 	Diverging     *EpochEnd // v12+
 	Leader        *Leader   // v12+ on the wire; Kafka sends it from v16 on
 
-	// RemovedBelow and RemovalVersion tell a follower what compaction has removed. They are sent
-	// unless the version is 0.
+	// RemovedBelow and RemovalVersion report to a follower what compaction has removed. They are
+	// sent unless the version is 0.
 	RemovedBelow, RemovalVersion int64
-	// ProducersDroppedBelow tells a follower whose producers the leader has forgotten. It is sent unless it is 0.
+	// ProducersDroppedBelow reports to a follower that the leader has dropped the state of the idle
+	// producers whose last batch is below this offset. It is sent unless it is 0.
 	ProducersDroppedBelow int64
-	// SyncNow asks a follower to sync its log and to report that at once.
+	// SyncNow asks a follower to sync its log and to report that immediately.
 	SyncNow bool
-	// LeaderHasTail tells a follower, with Diverging, that the leader has the offsets which it must drop.
+	// LeaderHasTail, together with Diverging, indicates that the leader has all the offsets that
+	// the follower must truncate, so that they are only fetched again.
 	LeaderHasTail bool
 	// LossPoint is sent to a follower unless it is nil.
 	LossPoint *LeaderLossPoint
-	// AgreedStart and MustRebuild are sent to a follower if the start is reported.
+	// AgreedStart and MustRebuild are sent to a follower if AgreedStart.Reported is set.
+	// MustRebuild asks the follower to rebuild its log, which is missing old records.
 	AgreedStart AgreedStart
 	MustRebuild bool
 	// Position is sent to a follower unless its run is 0.
 	Position FetchPosition
 }
 
-// LeaderLossPoint tells a follower that its leader may lack committed records. The numbers are those of
-// a incomplete.LossPoint.
+// LeaderLossPoint notifies a follower that its leader may be missing committed records. The numbers
+// are those of a incomplete.LossPoint.
 type LeaderLossPoint struct {
 	Epoch                      int32
 	Offset, HolesFrom, HolesTo int64

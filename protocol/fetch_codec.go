@@ -228,8 +228,8 @@ func EncodeFetch(version int16, r *FetchResponse, p *ResponseBody) {
 	}
 }
 
-// encodeIdle writes the idle partitions that follow so many others, and returns the rest. They
-// differ only in their leading numbers, so it encodes one result and fills in copies of it.
+// encodeIdle writes the idle partitions whose After equals after, and returns the rest. They differ
+// only in their leading numbers, so it encodes one result and fills in copies of it.
 func encodeIdle(version int16, committed bool, idle []IdlePartition, after int, p *ResponseBody) []IdlePartition {
 	n := 0
 	for n < len(idle) && int(idle[n].After) == after {
@@ -327,7 +327,7 @@ func encodeRecords(r *FetchPartitionResult, p *ResponseBody, flexible bool) {
 	p.Bytes(r.Bytes)
 }
 
-// Karst's own tagged fields in the answer to a follower.
+// Karst's own tagged fields in the response to a follower.
 const (
 	removalsTag  = 10002 // RemovedBelow and RemovalVersion
 	syncNowTag   = 10003 // has no content

@@ -6,26 +6,28 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// FollowerFetchVersion is the version in which followers fetch on the cluster's port: with topic ids, replica state and
-// diverging epochs.
+// FollowerFetchVersion is the Fetch version that followers use on the cluster port. It has topic
+// ids, replica state and diverging epochs.
 const FollowerFetchVersion = 17
 
-// syncedEndTag is the tagged field of a fetched partition in which a follower reports its synced offset. It is Karst's own:
-// Kafka's brokers acknowledge without asking for that.
+// syncedEndTag is the tagged field of a fetched partition in which a follower reports the offset up
+// to which it has synced its log. It is Karst's own, because Kafka's brokers acknowledge records
+// without syncing them.
 const syncedEndTag = 10000
 
 // highWatermarkTag is the tagged field in which a follower reports its own high watermark. A leader whose log ends below it
 // has lost committed records.
 const highWatermarkTag = 10001
 
-// The tagged fields with which records flow ahead of their acknowledgements.
+// The tagged fields of pipelined replication, in which a leader sends more records before the
+// follower has acknowledged the earlier ones.
 const (
 	pipeliningTag = 10005 // RequestPipelining in a request, ResponsePipelining in its response
 	runTag        = 10006 // FetchGrant for a fetched partition, FetchPosition in its result
 )
 
-// agreedStartTag has an AgreedStart. In a response, a flag follows that has the follower copy the
-// log again.
+// agreedStartTag holds an AgreedStart. In a response it is followed by a flag that asks the
+// follower to rebuild its log.
 const agreedStartTag = 10007
 
 // AgreedStart is a log's agreed start offset; see package replication. It is sent only if Reported.
@@ -34,29 +36,32 @@ type AgreedStart struct {
 	Reported bool
 }
 
-// MaxPipelinedFetches is how many fetches of one connection wait at a leader.
+// MaxPipelinedFetches is how many fetch requests of one connection can wait at a leader.
 const MaxPipelinedFetches = 32
 
-// RequestPipelining is part of every follower's fetch.
+// RequestPipelining is the pipelining state that a follower sends with every fetch.
 type RequestPipelining struct {
 	Set     bool
 	Bulk    bool  // this is the session's second connection
 	Handled int64 // responses on this connection that the follower had handled before it sent this
 }
 
-// ResponsePipelining is part of every response to a follower.
+// ResponsePipelining orders the responses on the two connections of a follower's session. It is
+// part of every response to a follower.
 type ResponsePipelining struct {
 	Set   bool
 	After int64 // responses on the session's first connection that must be handled before this one
 }
 
-// FetchGrant is a replication.SendGrant.
+// FetchGrant is the wire form of a replication.SendGrant: the flow-control credit with which a follower
+// lets its leader send records ahead of their acknowledgement.
 type FetchGrant struct {
 	Run, Received int64
 	Ahead         int32
 }
 
-// FetchPosition is a replication.RunPosition.
+// FetchPosition is the wire form of a replication.RunPosition: the place of a response in the stream of
+// records that a FetchGrant allows.
 type FetchPosition struct{ Run, From int64 }
 
 // AppendFollowerFetch appends the whole frame of a follower's fetch, with its size in front. Topics may be named more
@@ -138,7 +143,7 @@ func appendOffsetTag(dst []byte, tag int, offset int64) []byte {
 	return appendInt64(append(appendUvarint(dst, tag), 8), offset)
 }
 
-// FollowerFetchResponse is the answer to a follower's fetch. Decode reuses its memory.
+// FollowerFetchResponse is a Fetch response as a follower decodes it. Decode reuses its memory.
 type FollowerFetchResponse struct {
 	ErrorCode  int16
 	SessionID  int32
@@ -146,7 +151,7 @@ type FollowerFetchResponse struct {
 	Partitions []FollowerFetchResult
 }
 
-// FollowerFetchResult is what a leader says about one partition.
+// FollowerFetchResult is the leader's result for one partition.
 type FollowerFetchResult struct {
 	TopicID       uuid.UUID
 	Index         int32

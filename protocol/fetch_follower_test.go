@@ -84,7 +84,7 @@ func followerResponse() *FetchResponse {
 	}}
 }
 
-// encodedFollowerResponse is a frame without its size.
+// encodedFollowerResponse returns a frame without its size prefix.
 func encodedFollowerResponse(r *FetchResponse) []byte {
 	p := NewResponseBody()
 	EncodeFetch(FollowerFetchVersion, r, p)

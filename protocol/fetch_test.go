@@ -54,7 +54,7 @@ func genFetchRequestPartition(t *rapid.T, version int16) kmsg.FetchRequestTopicP
 	return p
 }
 
-// wantFetchRequest is what the decoder should make of a message.
+// wantFetchRequest returns the expected result of decoding r.
 func wantFetchRequest(r *kmsg.FetchRequest) *FetchRequest {
 	v := r.Version
 	want := &FetchRequest{
@@ -101,7 +101,7 @@ func wantFetchRequest(r *kmsg.FetchRequest) *FetchRequest {
 	return want
 }
 
-// setIf sets a field that the version has.
+// setIf sets a field if the version has it.
 func setIf[T any](has bool, field *T, value T) {
 	if has {
 		*field = value
@@ -224,7 +224,7 @@ func TestFetchResponseEncodingMatchesKmsg(t *testing.T) {
 	})
 }
 
-// flattenBody is the body of p in one piece.
+// flattenBody returns the body of p as one slice.
 func flattenBody(t interface{ Fatal(...any) }, p *ResponseBody) (body []byte) {
 	from := headRoom
 	for _, f := range p.files {

@@ -18,7 +18,7 @@ const minFrameBytes = 10
 // shrinkBytes is the largest partial frame that is copied out of a chunk, so that a silent peer does not pin the chunk.
 const shrinkBytes = 2 << 10
 
-// errNoBuffer says that the socket cannot be read until memory for a buffer is available.
+// errNoBuffer indicates that the socket cannot be read until memory for a buffer is available.
 var errNoBuffer = errors.New("no buffer memory is available to read the request")
 
 // frameReader splits a connection's bytes into frames. Requests that arrive together are read
@@ -33,14 +33,14 @@ type frameReader struct {
 	nc          net.Conn
 	raw         syscall.RawConn // nil: no TCP connection or no rawSockets; read without looking ahead
 	buffers     *buffers
-	preauthSlot *preauth.Slot // charged for each frame; nil once the client has logged in
+	preauthSlot *preauth.Slot // charged for each frame; nil once the client has authenticated
 	minBytes    int
 	maxBytes    int
 	idle        func(readerWait, int) error // called before the socket, or memory, is waited for; must not close the socket
 	busy        func()                      // called after a wait for the socket has ended
 
 	readSocket  func(fd uintptr, dst []byte) (int, error) // never blocks; decrypts on a TLS connection
-	tlsBuffered int                                       // bytes that TLS may have taken from the kernel
+	tlsBuffered int                                       // bytes that TLS may have read from the kernel and not returned yet
 
 	buf   *buffer // nil between requests
 	r, w  int     // buf.bytes[r:w] has been received and not yet consumed
@@ -58,7 +58,8 @@ type frameReader struct {
 	}
 }
 
-// frame is a request's bytes without the size. The receiver has a reference to the buffer that they lie in.
+// frame is a request's bytes without the size prefix. Whoever receives a frame owns a reference to
+// its buffer.
 type frame struct {
 	buf   *buffer
 	bytes []byte
@@ -92,8 +93,8 @@ func (f *frameReader) next() (frame, error) {
 	if err := f.bufferAtLeast(total); err != nil {
 		return frame{}, err
 	}
-	// A short request that has come alone leaves its chunk. It may wait long for its response, and a
-	// thousand such clients would pin 64 MiB.
+	// A short request that arrived alone is copied out of its chunk. It may wait long for its
+	// response, and a thousand such clients would pin 64 MiB.
 	if f.w == total && total <= shrinkBytes && len(f.buf.bytes) == chunkBytes {
 		if b := f.buffers.tryAllocate(f.buffers.Small, total); b != nil {
 			f.moveToBuffer(b, total)

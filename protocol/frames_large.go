@@ -26,7 +26,7 @@ const (
 	// tlsBytes is the most that crypto/tls has read from the socket and not returned yet.
 	tlsBytes = 64 << 10
 
-	// While a frame waits for memory, its socket is polled after a pause that doubles each time.
+	// While a frame waits for memory, its socket is polled with exponential backoff.
 	minArrivalBackoff = time.Millisecond
 	maxArrivalBackoff = 256 * time.Millisecond
 )
@@ -84,11 +84,12 @@ func (f *frameReader) awaitFirstBytes(total, got int) error {
 	return a.err
 }
 
-// tryPeek returns false to be called again when more bytes have arrived, until attempt.n are there.
+// tryPeek returns false, in order to be called again when more bytes have arrived, until attempt.n
+// bytes are queued.
 //
-// They may never come: the kernel counts a packet against the receive buffer until its last byte is
-// read, so a few unread bytes can keep the window shut. It then calls the socket readable although
-// the low-water mark is not reached.
+// They may never arrive: the kernel counts a packet against the receive buffer until its last byte
+// is read, so a few unread bytes can keep the TCP window closed. The kernel then reports the socket
+// as readable although the low-water mark has not been reached.
 func (f *frameReader) tryPeek(fd uintptr) bool {
 	a := &f.attempt
 	closed := a.waited && peerClosed(fd) // before counting: the last bytes may come with the close

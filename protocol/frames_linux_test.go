@@ -11,8 +11,8 @@ import (
 )
 
 // The kernel counts a packet against the receive buffer until its last byte is read. So a few
-// unread bytes can keep the window shut, and a reader that waits for more of them waits for ever.
-// How much a socket holds differs, so the second frame begins at many places.
+// unread bytes can keep the TCP window closed, and a reader that waits for more bytes would wait
+// indefinitely. Socket buffer sizes vary, so the test starts the second frame at many positions.
 func TestLargeFrameIsReadDespiteZeroTCPWindow(t *testing.T) {
 	testkit.Slow(t)
 	paused := make(chan struct{})

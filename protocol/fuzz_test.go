@@ -70,7 +70,8 @@ func FuzzProduce(f *testing.F) {
 	})
 }
 
-// checkMatchesKmsg checks that kmsg reads what our decoder reads, and the same number of topics.
+// checkMatchesKmsg checks that kmsg accepts what our decoder accepts, and finds the same number of
+// topics.
 func checkMatchesKmsg(t *testing.T, version int16, body []byte, msg kmsg.Request, more func(kmsg.Request) int) {
 	t.Helper()
 	msg.SetVersion(version)
@@ -92,7 +93,7 @@ func FuzzFetch(f *testing.F) {
 		f.Add(v, r.AppendTo(nil))
 		partition := &r.Topics[0].Partitions[0].UnknownTags
 		for _, tags := range []*kmsg.Tags{&r.UnknownTags, partition} {
-			for tag := range uint32(2) { // known ones, too short, also in versions that lack them
+			for tag := range uint32(2) { // known tags that are too short, also in versions without them
 				tags.Set(tag, []byte{9})
 				f.Add(v, r.AppendTo(nil))
 				*tags = kmsg.Tags{}
@@ -110,7 +111,8 @@ func FuzzFetch(f *testing.F) {
 	})
 }
 
-// allocated is how many bytes f allocates, and a little of what else goes on.
+// allocated returns how many bytes f allocates, plus the little that other goroutines allocate
+// meanwhile.
 func allocated(f func()) uint64 {
 	sample := []runmetrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
 	runmetrics.Read(sample)
@@ -160,7 +162,8 @@ func FuzzRequest(f *testing.F) {
 	})
 }
 
-// Arrays that claim billions, and arrays of the smallest elements there are, in every request and version.
+// Every request and version is given arrays that declare billions of elements, and arrays of the
+// smallest possible elements.
 func TestHostileBodiesDoNotAllocate(t *testing.T) {
 	testkit.Slow(t)
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -195,7 +198,8 @@ func TestHostileBodiesDoNotAllocate(t *testing.T) {
 	}
 }
 
-// The hot decoders' arrays grow with what is read.
+// The arrays of the Produce and Fetch decoders grow with the bytes that are read, not with the
+// declared lengths.
 func TestProduceAndFetchDecodersDoNotAllocateForDeclaredLengths(t *testing.T) {
 	zeros := make([]byte, 256<<10)
 	for _, lead := range []string{"\x01\x01", "\x80\x80\x40", "\xff\xff\x3f", "\xff\xff\xff\xff\x07", "\x00\x0f\xff\xff", "\x7f\xff\xff\xff"} {

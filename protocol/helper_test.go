@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// testTimeout is how long a test waits for what must happen.
+// testTimeout is how long a test waits for something that must happen.
 const testTimeout = 2 * time.Minute
 
 // serve runs a server on loopback and returns it with its address. It stops when the test ends.
@@ -51,7 +51,7 @@ func serve(t testing.TB, o ServerOptions) (*Server, string) {
 	return s, s.listeners[0].Listener.Addr().String()
 }
 
-// peer is a client that sees bytes.
+// peer is a client that works with raw bytes.
 type peer struct {
 	t testing.TB
 	net.Conn
@@ -75,7 +75,7 @@ func (p *peer) send(b ...[]byte) {
 	}
 }
 
-// readResponse reads one answer: its correlation id and what follows.
+// readResponse reads one response, and returns its correlation id and the remaining bytes.
 func (p *peer) readResponse() (int32, []byte) {
 	p.t.Helper()
 	corr, body, err := readResponseFrom(p)
@@ -109,7 +109,7 @@ func request(corr int32, req kmsg.Request) []byte {
 	return kmsg.NewRequestFormatter(kmsg.FormatterClientID("test")).AppendRequest(nil, req, corr)
 }
 
-// raw is a whole frame made by hand.
+// rawFrame builds a whole frame from raw bytes.
 func rawFrame(parts ...[]byte) []byte {
 	b := bytes.Join(parts, nil)
 	return append(binary.BigEndian.AppendUint32(nil, uint32(len(b))), b...)
@@ -138,12 +138,12 @@ func metadata() *kmsg.MetadataRequest {
 	return r
 }
 
-// metadataRoute answers at once.
+// metadataRoute returns a Metadata handler that responds immediately.
 func metadataRoute() API {
 	return Route(0, 13, func(c *Call, _ *kmsg.MetadataRequest) { c.Reply(kmsg.NewPtrMetadataResponse()) })
 }
 
-// parked collects calls that a handler leaves unanswered.
+// parked collects the calls that a handler leaves pending.
 type parked struct {
 	mu    sync.Mutex
 	calls []*Call

@@ -7,7 +7,8 @@ import "github.com/karstlog/karst/internal/util/memory"
 const (
 	maxInterned      = 1024
 	maxInternedBytes = 249
-	// unchargedNameBytes are not charged to the budget. nameBytes is what a name costs beside its text.
+	// The first unchargedNameBytes are not charged to the budget. nameBytes is the memory that a
+	// name uses in addition to its text.
 	unchargedNameBytes = 8 << 10
 	nameBytes          = 64
 )

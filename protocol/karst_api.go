@@ -1,7 +1,7 @@
 package protocol
 
-// KarstAPIKey is the key of one of Karst's own APIs, which have a single version and a flexible header.
-// A type that embeds it needs only a body to implement kmsg.Request or kmsg.Response.
+// KarstAPIKey is the key of one of Karst's own APIs, which have a single version and a flexible
+// header. A type that embeds it needs only a body to implement kmsg.Request or kmsg.Response.
 type KarstAPIKey int16
 
 // Key is part of kmsg.Request and kmsg.Response.

@@ -18,11 +18,13 @@ type ConnectionLimits struct {
 
 	PerListener map[string]int // in addition to Max, by name (listener.name.NAME.max.connections)
 
-	// OpenFileLimit is the limit on open files if Max follows from that, and not from the setting.
+	// OpenFileLimit is the process's open file limit if Max is derived from it and not from
+	// max.connections.
 	OpenFileLimit uint64
 }
 
-// SetConnectionLimits changes the limits while the server runs. Connections that are open stay, also above a limit.
+// SetConnectionLimits changes the limits while the server runs. Open connections stay open, even if
+// they exceed a new limit.
 func (s *Server) SetConnectionLimits(l ConnectionLimits) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -30,8 +32,8 @@ func (s *Server) SetConnectionLimits(l ConnectionLimits) {
 	s.mu.perListener, s.opts.OpenFileLimit = l.PerListener, l.OpenFileLimit
 }
 
-// describeLimitLocked returns the name and the reason with which the errorstats.Counters counts a
-// connection that a limit refuses.
+// describeLimitLocked returns the error name and the reason under which errorstats.Counters counts
+// a connection that exceeds a limit.
 func (s *Server) describeLimitLocked(reached connectionLimit, l *listener, ip netip.Addr) (name, reason string) {
 	name, reason = errorstats.ConnectionLimit, fmt.Sprintf("max.connections allows %d connections", s.opts.MaxConnections)
 	switch limit, own := s.opts.ConnectionsPerIP[ip]; {
@@ -54,7 +56,7 @@ func (s *Server) describeLimitLocked(reached connectionLimit, l *listener, ip ne
 }
 
 // busiestLocked returns the address with the most connections. It searches at most once a second,
-// so that refusing a connection stays cheap.
+// so that rejecting a connection stays cheap.
 func (s *Server) busiestLocked() netip.Addr {
 	if now := s.now(); now >= s.mu.busiestUntil {
 		s.mu.busiestUntil = now + time.Second

@@ -67,7 +67,8 @@ func TestConnectionIsNotIdleJustBeforeItsResponseIsWritten(t *testing.T) {
 	client.readResponse()
 }
 
-// A client that asks and never reads is cut off; until then it costs its requests in flight and no one else anything.
+// A client that sends requests and never reads is disconnected. Until then it uses only the memory
+// of its requests in flight, and does not affect other clients.
 func TestClientThatDoesNotReadIsDisconnected(t *testing.T) {
 	testkit.Slow(t)
 	big := kmsg.NewPtrMetadataResponse()
@@ -208,13 +209,14 @@ func TestStopEndsParkedAndWaitingCalls(t *testing.T) {
 	}
 	for _, call := range calls {
 		if call.Key() == 12 {
-			call.Reply(kmsg.NewPtrHeartbeatResponse()) // into the void
+			call.Reply(kmsg.NewPtrHeartbeatResponse()) // discarded: the connection is closed
 		}
 	}
 }
 
-// A client that has had no answer sees a connection that broke, when the server stops: the end of a stream in its place looks
-// like settings that do not fit, after which franz-go does not try again. One that was answered sees the stream end.
+// When the server stops, a client that has had no response gets a TCP reset. An EOF would look like
+// a configuration error, after which franz-go does not retry. A client that has had a response gets
+// an EOF.
 func TestShutdownResetsConnectionsThatGotNoResponse(t *testing.T) {
 	p := newParked()
 	park := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
@@ -288,7 +290,7 @@ func TestPipelinedResponsesShareOneWrite(t *testing.T) {
 	}
 }
 
-// failingListener has no descriptors for a while.
+// failingListener runs out of file descriptors for a while.
 type failingListener struct {
 	net.Listener
 	failures int
@@ -314,7 +316,7 @@ func TestAcceptContinuesAfterRunningOutOfFileDescriptors(t *testing.T) {
 	c.readResponse()
 }
 
-// One that sends without end does not starve another.
+// A client that sends continuously does not starve another.
 func TestFloodingClientDoesNotStarveOthers(t *testing.T) {
 	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute()}})
 	flood, other := dial(t, addr), dial(t, addr)

@@ -10,8 +10,8 @@ import (
 	"go.uber.org/goleak"
 )
 
-// serverEnv makes the test's binary a server that answers Produce with a fixed answer, so that a benchmark can tell
-// the server's processor time from its clients'.
+// serverEnv turns the test binary into a server that sends a fixed response to Produce, so that a
+// benchmark can separate the server's CPU time from that of its clients.
 const serverEnv = "KARST_TEST_NOOP_SERVER"
 
 func TestMain(m *testing.M) {

@@ -24,7 +24,7 @@ func produceRoute() API {
 // smallBudget has 12 MiB for large requests, 4 MiB for calls and 6.4 MiB for responses.
 func smallBudget() *memory.Budget { return memory.New(memory.Options{Limit: 128 << 20}) }
 
-// exhaust claims all of a pool until the test ends. Call it after serve.
+// exhaust reserves all of a pool until the test ends. Call it after serve.
 func exhaust(t *testing.T, p *memory.Pool) *memory.Reservation {
 	reservation := p.Force(int(p.Size()))
 	t.Cleanup(reservation.Release)
@@ -147,7 +147,7 @@ func TestParkedRequestsStopAConnectionWhileMemoryIsShort(t *testing.T) {
 	p.wait(t, 100)
 }
 
-// readerRange is a FileRange that can be read in pieces, like commitlog.Slice.
+// readerRange is a FileRange that can be read in chunks, like commitlog.Slice.
 type readerRange struct{ *bytes.Reader }
 
 func rangeOf(b []byte) FileRange { return readerRange{bytes.NewReader(b)} }

@@ -9,24 +9,25 @@ import (
 	"github.com/karstlog/karst/internal/util/preauth"
 )
 
-// A connection to a listener with TLS or SASL holds a login slot (a preauth.Slot) until it has logged
-// in. That limits the number and the memory of unauthenticated connections. The slot is charged for
-// every byte of the handshake and of the requests, and is never refunded. That covers whatever the
-// connection keeps of those bytes: frames, client ids, names and the state of SASL. A listener
-// without security has no login, so only the connection limits apply to it.
+// A connection to a listener with TLS or SASL holds a pre-authentication slot (a preauth.Slot) until
+// it has authenticated. That limits the number and the memory of unauthenticated connections. The
+// slot is charged for every byte of the handshake and of the requests, and is never refunded. That
+// covers whatever the connection keeps of those bytes: frames, client ids, names and the SASL
+// state. A listener without security has no authentication, so only the connection limits apply to
+// it.
 
 // preauthResponseBytes is charged with each request, for a response that the client leaves unread.
 const preauthResponseBytes = 256
 
-// newPreauthBuffers returns the buffer pool for connections that have not logged in. It has no limit,
-// because their login slots are charged instead.
+// newPreauthBuffers returns the buffer pool for unauthenticated connections. It has no limit,
+// because their pre-authentication slots are charged instead.
 func newPreauthBuffers(poison bool) *buffers {
 	unbounded := memory.NewPool("login", math.MaxInt64)
 	return newBuffers(memory.Requests{Small: unbounded, Large: unbounded, Arrived: unbounded}, poison)
 }
 
-// admitWithPreauthSlot admits an accepted connection. If the listener requires a login, it may first
-// wait for room among the unauthenticated connections.
+// admitWithPreauthSlot admits an accepted connection. If the listener uses TLS or SASL, it may
+// first wait for a pre-authentication slot.
 func (s *Server) admitWithPreauthSlot(ctx context.Context, l *listener, nc net.Conn) *conn {
 	s.evictUnauthenticated(ctx, l, nc)
 	if l.Security == nil {
@@ -53,8 +54,8 @@ func (s *Server) admitWithPreauthSlot(ctx context.Context, l *listener, nc net.C
 	return c
 }
 
-// evictUnauthenticated closes a connection that has not logged in, if a limit would refuse the new
-// one.
+// evictUnauthenticated closes an unauthenticated connection if the new connection would otherwise
+// exceed a limit.
 func (s *Server) evictUnauthenticated(ctx context.Context, l *listener, nc net.Conn) {
 	s.mu.Lock()
 	reached := s.reachedLimitLocked(l, addrPort(nc.RemoteAddr()).Addr())
@@ -75,8 +76,8 @@ func (s *Server) evictUnauthenticated(ctx context.Context, l *listener, nc net.C
 	}
 }
 
-// preauthSlot returns the connection's place among the unauthenticated ones, or nil once the client
-// has logged in. Only the reading goroutine uses it.
+// preauthSlot returns the connection's pre-authentication slot, or nil once the client has
+// authenticated. Only the reading goroutine uses it.
 func (c *conn) preauthSlot() *preauth.Slot { return c.frames.preauthSlot }
 
 func (c *conn) releasePreauthSlot() {

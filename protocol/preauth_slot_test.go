@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/internal/util/preauth"
 )
 
-// serveWithOpenSASL serves a listener on which a handshake v0 and one message log in.
+// serveWithOpenSASL serves a listener that authenticates any client after a handshake v0 and one
+// message.
 func serveWithOpenSASL(t *testing.T, o ServerOptions) (*Server, string) {
 	accept := func(context.Context, []byte) SASLStep { return SASLStep{Principal: "User:a", Done: true} }
 	o.Listeners = secured(Security{SASL: map[string]SASLMechanism{"": {Start: func() SASLExchange { return accept }}}})
@@ -43,13 +44,13 @@ func TestIdleUnauthenticatedConnectionIsEvictedAtEveryLimit(t *testing.T) {
 				dial(t, addr)
 			}
 			testkit.Eventually(t, "all have a seat", func() bool { return usedPreauthSlots(s) == limit })
-			testkit.Eventually(t, "a newcomer logs in", func() bool { // at the limit of an address it must retry
+			testkit.Eventually(t, "a newcomer logs in", func() bool { // at the per-address limit it must retry
 				nc, err := net.Dial("tcp", addr)
 				if err != nil {
 					return false
 				}
 				defer func() { _ = nc.Close() }()
-				_, _ = nc.Write(append(request(1, &kmsg.SASLHandshakeRequest{}), be32(0)...)) // the read tells
+				_, _ = nc.Write(append(request(1, &kmsg.SASLHandshakeRequest{}), be32(0)...)) // the read reports a failure
 				_, err = nc.Read(make([]byte, 1))
 				return err == nil
 			})

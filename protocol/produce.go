@@ -6,8 +6,9 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// ProduceRequest is a Produce request, versions 0 to 13, as views over its frame. It is valid until ReleaseRequest
-// or the answer; Records only until then or ReleaseBody, whichever comes first. Names are copies and may be kept.
+// ProduceRequest is a Produce request, versions 0 to 13, whose records point into its frame. It is
+// valid until ReleaseRequest is called or the call is completed; ReleaseBody invalidates the
+// records earlier. Names are copies and may be kept.
 type ProduceRequest struct {
 	TransactionalID    string
 	HasTransactionalID bool // false: null (also before v3)
@@ -18,7 +19,7 @@ type ProduceRequest struct {
 	partitions []ProducePartition // backing array of the partitions in Topics
 }
 
-// ProduceTopic names its topic up to v12 and gives its id from v13 on (KIP-516).
+// ProduceTopic identifies its topic by name up to v12, and by id from v13 on (KIP-516).
 type ProduceTopic struct {
 	Name       string
 	ID         uuid.UUID
@@ -44,12 +45,13 @@ func RouteProduce(minVersion, maxVersion int16, serve func(*Call, *ProduceReques
 	}}
 }
 
-// ProduceResponse answers a Produce request in any version; fields that a version lacks are left out.
+// ProduceResponse is the response to a Produce request of any version. Fields that a version does
+// not have are omitted.
 type ProduceResponse struct {
 	Topics       []ProduceTopicResult
 	ThrottleTime time.Duration
 	Endpoints    []Endpoint // v10+: addresses of the leaders that the results name
-	TxnID        string     // of the request; it is not sent, but names the producer in the count of refusals
+	TxnID        string     // of the request; not sent, but identifies the producer in the error statistics
 }
 
 // ProduceTopicResult holds the results of a topic, which is identified by name or id, as in the
@@ -72,7 +74,7 @@ type ProducePartitionResult struct {
 	Leader        *Leader // v10+; nil: no leader hint
 }
 
-// RecordError names a record that was refused, by its index in the batch (v8+, KIP-467).
+// RecordError identifies a rejected record by its index in the batch (v8+, KIP-467).
 type RecordError struct {
 	Index   int32
 	Message string // "" is sent as null

@@ -14,7 +14,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Generators for what both this package's codecs and kmsg's are given.
+// Generators for the inputs of both this package's codecs and kmsg's.
 
 func genName() *rapid.Generator[string] {
 	return rapid.Custom(func(t *rapid.T) string {
@@ -74,7 +74,7 @@ func genProduceRequest(t *rapid.T, version int16) *kmsg.ProduceRequest {
 	return r
 }
 
-// wantProduceRequest is what the decoder should make of a message.
+// wantProduceRequest returns the expected result of decoding r.
 func wantProduceRequest(r *kmsg.ProduceRequest) *ProduceRequest {
 	want := &ProduceRequest{Acks: r.Acks, Timeout: time.Duration(r.TimeoutMillis) * time.Millisecond}
 	if r.TransactionID != nil && r.Version >= 3 {

@@ -5,9 +5,9 @@ import (
 	"net"
 )
 
-// ServeAs serves a connection whose client has logged in elsewhere, until it or ctx ends, and closes it. The client gets the
-// addresses of the named listener, whose TLS and SASL do not apply. The connection is closed when
-// its login has ended.
+// ServeAs serves a connection whose client has authenticated elsewhere, until the connection or ctx
+// ends, and then closes it. The client gets the addresses of the named listener, whose TLS and SASL
+// settings do not apply. The connection is closed when its credentials are revoked.
 func (s *Server) ServeAs(ctx context.Context, nc net.Conn, listenerName string, who Identity, checkRevoked RevocationCheck) {
 	defer nc.Close()
 	l := &listener{Name: listenerName, metrics: s.metrics.listener(who.Listener)}
@@ -18,7 +18,7 @@ func (s *Server) ServeAs(ctx context.Context, nc net.Conn, listenerName string, 
 		c.identity.Store(&who)
 		c.relayed = true
 		c.checkRevoked.Store(&checkRevoked)
-		c.closeIfRevoked() // CloseRevoked may have run while the connection was under way
+		c.closeIfRevoked() // CloseRevoked may have run while the connection was being set up
 		defer context.AfterFunc(ctx, func() { c.stop(stopGrace) })()
 		c.run()
 	}

@@ -8,11 +8,11 @@ import (
 
 // A body's size does not bound the memory that it costs: an entry of one byte becomes a struct of a
 // hundred bytes, and a row of the response with a message. kmsg allocates a list before it reads
-// it, limited only by the bytes that are left. So the server first walks the body according to its
+// it, limited only by the remaining bytes. So the server first walks the body according to its
 // layout, called its shape, and counts the entries. That allocates nothing.
 //
-// In a shape, a digit is a field of so many bytes, u a UUID, s a string, b bytes, t tagged fields,
-// [ ] a list and ( ) a struct that may be null. A test compares the table with kmsg.
+// In a shape, a digit is a field of that many bytes, u a UUID, s a string, b bytes, t tagged
+// fields, [ ] a list and ( ) a nullable struct. A test compares the table with kmsg.
 //
 //go:embed shapes.tsv
 var shapesTSV string
@@ -20,14 +20,14 @@ var shapesTSV string
 const (
 	// maxWeight is how many entries a request may have: 100,000 topics with a partition and more.
 	maxWeight = 1 << 18
-	// entryBytes is what an entry costs once it is decoded and answered.
+	// entryBytes is the memory that a decoded entry and its part of the response use.
 	entryBytes = 128
 	// Record keys and error messages repeat a name, such as a topic's, for each entry under that
 	// name. So each such entry counts once more for every nameStep bytes of the name.
 	nameStep = 64
 )
 
-// requestLayoutsOf returns the shapes of an API by version, or nil if the table lacks it.
+// requestLayoutsOf returns the shapes of an API by version, or nil if the API is not in the table.
 func requestLayoutsOf(key, maxVersion int16) (shapes []string) {
 	_, row, _ := strings.Cut(shapesTSV, fmt.Sprintf("\n%d\t", key))
 	row, _, _ = strings.Cut(row, "\n")
@@ -49,7 +49,7 @@ type entryCounter struct {
 }
 
 // countWeightedEntries returns the weighted number of list entries in a body. It returns
-// ErrMalformed for a damaged body, and for more than maxWeight entries.
+// ErrMalformed for a corrupt body, and for more than maxWeight entries.
 func countWeightedEntries(shape string, flexible bool, body []byte) (int, error) {
 	s := entryCounter{decoder{b: body}, flexible}
 	s.walk(shape, 1)

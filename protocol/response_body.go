@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// FileRange is a range of a file that becomes part of an answer. commitlog.Slice is one.
+// FileRange is a range of a file that becomes part of a response. commitlog.Slice implements it.
 type FileRange interface {
 	// Len is the number of bytes, fixed from the moment the range is handed over.
 	Len() int
@@ -14,21 +14,23 @@ type FileRange interface {
 	WriteTo(io.Writer) (int64, error)
 	// Append appends the range's bytes to dst.
 	Append(dst []byte) ([]byte, error)
-	// Release is called once, when the answer is sent or discarded.
+	// Release is called once, when the response has been sent or discarded.
 	Release()
 }
 
 // heldRange is a FileRange that may hold memory, for which its connection is charged.
 type heldRange interface{ HeapBytes() int }
 
-// headRoom is the space reserved before the body of an answer: size, correlation id, and one byte for no tagged fields.
+// headRoom is the space reserved before the body of a response: the size, the correlation id, and
+// one byte for an empty list of tagged fields.
 const headRoom = 4 + 4 + 1
 
-// maxPooledBodyBytes is the capacity up to which an answer's buffer is kept for the next one.
+// maxPooledBodyBytes is the capacity up to which a response's buffer is pooled for reuse.
 const maxPooledBodyBytes = 64 << 10
 
-// ResponseBody is the body of an answer: bytes and file ranges in the order in which they were added. Its size is known when
-// it is handed over. Make one with NewResponseBody; Call.respond takes it over.
+// ResponseBody is the body of a response: bytes and file ranges, in the order in which they were
+// added. Its size is known before it is sent. Create one with NewResponseBody; Call.respond takes
+// ownership of it.
 type ResponseBody struct {
 	buf       []byte // headRoom, then all bytes that are not in files
 	files     []filePart

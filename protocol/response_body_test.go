@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// memoryRange is a FileRange of bytes, which may break its promise.
+// memoryRange is an in-memory FileRange, which can be made to return fewer bytes than it declares.
 type memoryRange struct {
 	b        []byte
 	missing  int
@@ -59,7 +59,7 @@ func (r *osRange) Append(dst []byte) ([]byte, error) {
 	return append(dst, b...), err
 }
 
-// responseBodyRoute answers Metadata v0 with the parts that make returns.
+// responseBodyRoute responds to Metadata v0 with the body that make returns.
 func responseBodyRoute(make func(n int) *ResponseBody) API {
 	n := 0
 	return Route(0, 13, func(c *Call, _ *kmsg.MetadataRequest) {
@@ -117,7 +117,7 @@ func TestResponseBodyMixesBytesAndFileRanges(t *testing.T) {
 	}
 }
 
-// A bare TCP connection is what WriteTo gets: anything around it would lose sendfile without a word.
+// WriteTo must get the *net.TCPConn itself, because any wrapper would silently disable sendfile.
 func TestLargeFileRangesAreWrittenToTheRawTCPConn(t *testing.T) {
 	r := newRange(sendfileBytes)
 	_, addr := serve(t, ServerOptions{APIs: []API{responseBodyRoute(func(int) *ResponseBody {

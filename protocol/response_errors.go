@@ -11,24 +11,26 @@ import (
 	"github.com/karstlog/karst/protocol/errorstats"
 )
 
-// The server finds the errors in each response itself, so that no handler can forget to report one.
-// Many responses have only a code, so handlers add the broker's own reason with Call.ExplainError.
+// The server scans each response for error codes itself, so that no handler can forget to report
+// one. Many responses have only a code, so handlers add the broker's own reason with
+// Call.ExplainError.
 
-// ResponseError is an error in a response. Neighbouring partitions of a topic with the same error are one
-// ResponseError.
+// ResponseError is an error in a response. Adjacent partitions of a topic with the same error are
+// reported as one ResponseError. Where all entries of a response are listed, as for a CallObserver,
+// a Code of 0 stands for a success.
 type ResponseError struct {
 	Code   int16
 	Reason string // the response's message, or else that of Err; may be empty
-	Err    error  // what the handler gave to ExplainError for this code; may be nil
+	Err    error  // what the handler passed to ExplainError for this code; may be nil
 
-	// The names are those that the response or the request has. Name is that of any other resource,
-	// such as a user.
+	// The names come from the response or the request. Name is that of any other resource, such as
+	// a user.
 	Topic, Group, TxnID, Name string
 	TopicID                   uuid.UUID
 	Partition                 int32
 }
 
-// callAnnotations holds the reasons of a call's errors, and its witness. Most calls have neither.
+// callAnnotations holds the reasons for a call's errors, and its observer. Most calls have neither.
 type callAnnotations struct {
 	mu       sync.Mutex
 	reasons  map[reasonKey]error
@@ -49,8 +51,8 @@ func (c *Call) lockedAnnotations() *callAnnotations {
 	return n
 }
 
-// ExplainError says why the response will have an error code, for one topic or, with "", for any. It
-// returns the code, and does nothing if that is 0.
+// ExplainError records why the response will have an error code, for one topic or, if topic is "",
+// for any. It returns the code, and does nothing if the code is 0.
 func (c *Call) ExplainError(topic string, code int16, reason error) int16 {
 	if code == 0 {
 		return 0
@@ -63,16 +65,16 @@ func (c *Call) ExplainError(topic string, code int16, reason error) int16 {
 	return code
 }
 
-// Caller is the client, as the errorstats.Counters knows it.
+// Caller returns the client in the form that errorstats.Counters uses.
 func (c *Call) Caller() errorstats.Caller { return c.Identity().Caller(c.clientID) }
 
-// CountWrite counts a write that has succeeded.
+// CountWrite counts a successful write in the producer statistics.
 func (c *Call) CountWrite(w errorstats.Write) {
 	w.Throttled = c.throttle > 0
 	c.conn.srv.opts.ErrorStats.AddWrite(&c.conn.producerCache, c.Caller(), w)
 }
 
-// reportErrors completes the errors of a response, and hands them to ServerOptions.OnErrors.
+// reportErrors adds details to the errors of a response, and passes them to ServerOptions.OnErrors.
 func (c *Call) reportErrors(found []ResponseError) {
 	if onErrors := c.conn.srv.opts.OnErrors; len(found) > 0 && onErrors != nil {
 		c.addErrorDetails(found)
@@ -80,7 +82,7 @@ func (c *Call) reportErrors(found []ResponseError) {
 	}
 }
 
-// addErrorDetails adds the names and reasons that the response lacks.
+// addErrorDetails adds the resource names and reasons that the response does not contain.
 func (c *Call) addErrorDetails(found []ResponseError) {
 	o, n := &c.conn.srv.opts, c.lockedAnnotations()
 	defer n.mu.Unlock()
@@ -106,11 +108,12 @@ func (n *callAnnotations) reasonFor(r *ResponseError) error {
 	return n.reasons[reasonKey{code: r.Code}]
 }
 
-// CodeClosed is the code of a ResponseError for which the connection is closed. Clients report it so.
+// CodeClosed is the code of a ResponseError for which the connection is closed instead of a
+// response being sent. It is the error that clients report in that case.
 var CodeClosed = kerr.NetworkException.Code
 
-// countClose counts a connection that the server ends outside any handler. A peer that has not
-// spoken Kafka's protocol is a port check.
+// countClose counts a connection that the server closes outside any handler. A peer that has sent
+// no Kafka request is taken for a port check, and is not counted.
 func (c *conn) countClose(reason error) {
 	r := errorstats.ClientError{Request: "Kafka", Error: errorstats.BadRequest}
 	unsupported, isUnsupported := errors.AsType[*UnsupportedError](reason)

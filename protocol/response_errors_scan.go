@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// layout says which fields of a struct in a response are error codes, or lead to some. With it, a
-// response without errors is searched without an allocation.
+// layout lists the fields of a response struct that are error codes, or that contain some. It
+// allows a response without errors to be scanned without allocating.
 type layout struct {
 	codes []codeField
 	lists []listField
@@ -59,15 +59,16 @@ func layoutOf(t reflect.Type) *layout {
 	return l
 }
 
-// describesState reports whether a type's error code is part of a description that the client has
-// asked for and got, as for a partition without a leader.
+// describesState reports whether a type's error code is part of a successful description, as for a
+// partition without a leader, and not a failure of the request.
 func describesState(t reflect.Type) bool {
 	return t == reflect.TypeFor[kmsg.MetadataResponseTopicPartition]() ||
 		t == reflect.TypeFor[kmsg.DescribeTopicPartitionsResponseTopicPartition]() ||
 		t == reflect.TypeFor[kmsg.DescribeLogDirsResponseDir]()
 }
 
-// KarstResponse is a response that kmsg does not define, and that can carry an error.
+// KarstResponse is a response of one of Karst's own APIs, which kmsg does not define, that can
+// carry an error.
 type KarstResponse interface {
 	Failure() (code int16, reason string)
 }
@@ -125,8 +126,8 @@ func (l *layout) scan(v reflect.Value, found []ResponseError, all bool) []Respon
 	return found
 }
 
-// withoutRepeat drops the last refusal if it differs from the one before only in its partition.
-// Those before the index from do not count.
+// withoutRepeat drops the last error if it differs from the previous one only in its partition.
+// Errors before the index from are not compared.
 func withoutRepeat(found []ResponseError, from int) []ResponseError {
 	last := len(found) - 1
 	if last <= from {
@@ -140,7 +141,7 @@ func withoutRepeat(found []ResponseError, from int) []ResponseError {
 	return found
 }
 
-// addNames gives r those names in v that it lacks.
+// addNames fills in the empty resource names of r from v.
 func (l *layout) addNames(v reflect.Value, r *ResponseError) {
 	for _, f := range l.names {
 		field, to := v.Field(f.index), &r.Name
@@ -177,7 +178,8 @@ func textOf(v reflect.Value) string {
 	return v.String()
 }
 
-// addNamesOfRequest gives r the group and the transactional id, which most responses do not repeat.
+// addNamesOfRequest adds the request's group and transactional id to r, because most responses do
+// not repeat them.
 func addNamesOfRequest(request any, r *ResponseError) {
 	switch req := request.(type) {
 	case *kmsg.FindCoordinatorRequest:

@@ -10,18 +10,22 @@ import (
 
 // A response's size is known only after it has been built, so its memory cannot be reserved in
 // advance. Instead, waiting requests and unsent responses are charged to their connection, and
-// three rules bound the total. While a memory pool is low, the server stops reading from the
-// connections that are charged to it. While the Responses pool is full, their clients must read
-// responses without pausing. At twice that pool's size, the connections with the oldest unread
-// responses are closed at once.
+// three rules bound the total:
+//
+//   - While a memory pool is low, the server stops reading from the connections that are charged to
+//     it.
+//   - While the Responses pool is full, their clients must read responses without stalling.
+//   - At twice that pool's size, the connections with the oldest unread responses are closed
+//     immediately.
 
 const (
-	// unchargedBytes is how many bytes of waiting requests, and again of responses, a connection may
-	// hold without being charged. That covers the five requests that a client has in flight.
+	// unchargedBytes is how many bytes of waiting requests, and again of responses, a connection
+	// may hold without being charged. That covers the five requests that a client has in flight.
 	unchargedBytes = 16 << 10
 	// callBytes is what a waiting request costs at least: the call, its handler's state and a timer.
 	callBytes = 2 << 10
-	// responseBytes is what an answered call costs beside its body, and rangeBytes one file range.
+	// responseBytes is the memory that a completed call uses in addition to its body, and
+	// rangeBytes is that of one file range.
 	responseBytes = 256
 	rangeBytes    = 64
 )
@@ -39,8 +43,8 @@ func newBacklog(pools *memory.ServerPools) backlog {
 	}
 }
 
-// chargeWaitingCall charges the connection for a call whose handler has returned without answering
-// it.
+// chargeWaitingCall charges the connection for a call whose handler has returned without
+// responding.
 func (b *backlog) chargeWaitingCall(c *Call) {
 	c.charged = callBytes + len(c.clientID) + c.heldBytes
 	b.calls.Add(c.charged)
@@ -68,7 +72,8 @@ func (b *backlog) memoryIsLow() bool {
 // Memory is the budget from which a handler reserves memory for its own buffers.
 func (c *Call) Memory() *memory.Budget { return c.conn.srv.opts.Memory }
 
-// ChargeMemory says that the handler keeps about n bytes until it answers. Call it within API.Serve.
+// ChargeMemory declares that the handler retains about n bytes until it responds. Call it within
+// API.Serve.
 func (c *Call) ChargeMemory(n int) { c.heldBytes += n }
 
 // unreadBytes returns the bytes charged for the connection's unsent responses, and since when they

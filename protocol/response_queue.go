@@ -12,9 +12,9 @@ import (
 // maxPendingBytes bounds a connection's unsent responses. At the limit, the connection stops reading requests.
 const maxPendingBytes = 1 << 20
 
-// replies writes a connection's responses in request order. Two goroutines may write: the reader before it waits, and the
-// second goroutine (writeLateResponses) when an answer comes from elsewhere. Only one writes at a
-// time.
+// replies is the queue that writes a connection's responses in request order. Two goroutines may
+// write: the reader before it blocks, and the second goroutine (writeLateResponses) when a call is
+// completed elsewhere. Only one writes at a time.
 type replies struct {
 	writer      responseWriter
 	activity    *activity
@@ -37,7 +37,7 @@ type replies struct {
 		backlog    backlog
 		scheduled  []func()
 		writing    bool
-		responded  bool // a response other than those to ApiVersions and the login has been written
+		responded  bool // a response other than to ApiVersions or a SASL request has been written
 		ended      bool
 		failed     error // the first reason to close the connection
 	}
@@ -254,8 +254,8 @@ func (r *replies) failure() error {
 	return r.mu.failed
 }
 
-// discardUnsent drops the unsent responses and reports whether any request was answered. Later
-// responses are discarded.
+// discardUnsent drops the unsent responses, and reports whether the client has had a response other
+// than to ApiVersions or a SASL request. Later responses are discarded too.
 func (r *replies) discardUnsent() (responded bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

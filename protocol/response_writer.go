@@ -14,7 +14,8 @@ import (
 
 const (
 	// sendfileBytes is the size from which a range without a mapping is sent by sendfile. Smaller
-	// ones are copied, so that they leave with their header, and with other answers, in one write.
+	// ones are copied, so that they are sent in one write with their header and with other
+	// responses.
 	sendfileBytes = 64 << 10
 	// directBytes is the size from which bytes are written directly instead of being buffered.
 	directBytes = 16 << 10
@@ -28,7 +29,7 @@ const (
 	copyBytes = 64 << 10
 )
 
-// responseWriter puts answers on the wire, as many with one write as it can.
+// responseWriter writes responses to the socket, combining as many as possible in one write.
 type responseWriter struct {
 	nc  net.Conn        // a bare *net.TCPConn for sendfile to work
 	raw syscall.RawConn // of nc; nil if it is something else

@@ -60,7 +60,7 @@ func (o *writeBuffer) send(flags int) {
 		return
 	}
 	for i, chunk := range rest {
-		if after := len(rest) - 1 - i; after%2 == 1 { // every second piece is a mapped range
+		if after := len(rest) - 1 - i; after%2 == 1 { // every second chunk is a mapped range
 			if chunk, o.err = o.mappedParts[len(o.mappedParts)-1-after/2].readTailFromFile(len(chunk)); o.err != nil {
 				return
 			}
@@ -80,7 +80,7 @@ func (l mappedPart) readTailFromFile(n int) ([]byte, error) {
 	return b[len(b)-n:], nil
 }
 
-// writeAll writes the pieces to the socket. After an error, it also returns the unsent rest.
+// writeAll writes the chunks to the socket. After an error, it also returns the unsent rest.
 func (o *writeBuffer) writeAll(chunks [][]byte, flags int) (rest [][]byte, failed error) {
 	rest = dropWrittenBytes(chunks, 0)
 	err := o.raw.Write(func(fd uintptr) bool {
@@ -101,7 +101,7 @@ func (o *writeBuffer) writeAll(chunks [][]byte, flags int) (rest [][]byte, faile
 	return rest, cmp.Or(failed, err)
 }
 
-// dropWrittenBytes removes the first n bytes from the pieces, and any empty pieces that follow
+// dropWrittenBytes removes the first n bytes from the chunks, and any empty chunks that follow
 // them.
 func dropWrittenBytes(chunks [][]byte, n int) [][]byte {
 	for len(chunks) > 0 && n >= len(chunks[0]) {

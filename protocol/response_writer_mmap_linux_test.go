@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mmapRange has its bytes in a real mapping, which faults from the page at sound on.
+// mmapRange has its bytes in a real memory mapping, whose pages fault from the offset sound on.
 type mmapRange struct {
 	memoryRange
 	mapped []byte

@@ -6,17 +6,19 @@ import (
 	"slices"
 )
 
-// A login can be revoked while its connection is open. Requests do not check for that. Instead, the
-// timer that checks for timeouts also checks each login, and CloseRevoked checks all logins at once.
-// Both also check the logins of Watch, so a confirmed revocation holds on every port.
+// Credentials can be revoked while their connection is open. Requests do not check for that.
+// Instead, the timer that enforces timeouts also checks each connection's credentials, and
+// CloseRevoked checks all of them immediately. Both also check the sessions passed to WatchSession,
+// so a confirmed revocation applies on every port.
 
 var errRevoked = errors.New("the connection's credentials were revoked")
 
-// RevocationCheck returns the reason why a login is no longer valid, or nil while it is valid. It takes no
-// lock and does not wait.
+// RevocationCheck returns the reason why a session's credentials are no longer valid, or nil while
+// they are valid. It takes no lock and does not block.
 type RevocationCheck func() error
 
-// CloseRevoked closes the connections whose login has ended, with their waiting requests.
+// CloseRevoked closes the connections whose credentials have been revoked, and abandons their
+// waiting requests.
 func (s *Server) CloseRevoked() {
 	for _, c := range s.connections() {
 		c.closeIfRevoked()
@@ -24,21 +26,22 @@ func (s *Server) CloseRevoked() {
 	s.checkWatchedSessions()
 }
 
-// watchedSession is a login without a connection of the server.
+// watchedSession is an authenticated session that has no connection to the server.
 type watchedSession struct {
 	checkRevoked RevocationCheck
 	end          func(cause error)
 }
 
-// WatchSession treats a login of another protocol, such as that of an HTTP request, like those of the
-// server's connections, until stop is called. Once the login has ended, each check calls end,
-// which must not wait. A check that is under way may call it after stop.
+// WatchSession checks a session of another protocol, such as that of an HTTP request, for
+// revocation along with the server's connections, until stop is called. Once the session is
+// revoked, each check calls end, which must not block. A check that is in progress may call end
+// after stop.
 func (s *Server) WatchSession(checkRevoked RevocationCheck, end func(cause error)) (stop func()) {
 	w := &watchedSession{checkRevoked, end}
 	s.mu.Lock()
 	s.mu.watched[w] = struct{}{}
 	s.mu.Unlock()
-	w.check() // CloseRevoked may have run since the login
+	w.check() // CloseRevoked may have run since the authentication
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -61,14 +64,14 @@ func (w *watchedSession) check() {
 	}
 }
 
-// CloseRevoked is Server.CloseRevoked on the server of the call.
+// CloseRevoked calls Server.CloseRevoked on the call's server.
 func (c *Call) CloseRevoked() { c.conn.srv.CloseRevoked() }
 
-// Revoked returns an error if the caller's login has ended.
+// Revoked returns an error if the caller's credentials have been revoked.
 func (c *Call) Revoked() error { return c.conn.revoked() }
 
-// CloseAfterResponse keeps the connection open until API.Serve returns, and closes it once the response is
-// written. It is for a request that revokes its own sender.
+// CloseAfterResponse keeps the connection open until API.Serve returns, and closes it once the
+// response is written. It is for a request that revokes its own sender.
 func (c *Call) CloseAfterResponse() { c.conn.closeAfterResponse.Store(true) }
 
 func (c *conn) revoked() error {
@@ -90,7 +93,7 @@ func (c *conn) closeIfRevoked() {
 	if cause == nil || c.closeAfterResponse.Load() || c.ctx.Err() != nil {
 		return
 	}
-	if !c.relayed { // otherwise the broker that has the login reports its end
+	if !c.relayed { // otherwise the broker that authenticated the client reports it
 		if report := c.l.Security().ReportRevoked; report != nil {
 			report(*c.identity.Load(), cause)
 		}

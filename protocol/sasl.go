@@ -20,10 +20,10 @@ const (
 // minReauthInterval separates two re-authentications of a connection, as in Kafka.
 const minReauthInterval = time.Second
 
-// closeLinger is how long a client has to close its connection after a failed login.
+// closeLinger is how long a client has to close its connection after a failed authentication.
 const closeLinger = time.Second
 
-// Errors of SASLHandshake and SASLAuthenticate, besides *AuthError.
+// The errors of SASLHandshake and SASLAuthenticate, besides *AuthError.
 var (
 	ErrNoSASL        = errors.New("SASL is not enabled on this listener")
 	ErrSASLState     = errors.New("SASL request received after successful authentication")
@@ -32,14 +32,15 @@ var (
 
 var errSessionExpired = errors.New("SASL session expired")
 
-// saslSession is the login state of a connection (KIP-43, KIP-152, KIP-368). Only the reading goroutine uses it.
+// saslSession is the SASL authentication state of a connection (KIP-43, KIP-152, KIP-368). Only the
+// reading goroutine uses it.
 type saslSession struct {
 	conn          *conn
 	authenticated bool
 	expires       time.Time // zero: never, and re-authentication is off
 	lastReauth    time.Time
 
-	// The login in progress.
+	// The authentication in progress.
 	exchange    SASLExchange // nil: none
 	mechanism   string
 	maxLifetime time.Duration
@@ -68,8 +69,9 @@ func (s *saslSession) admit(h header, now time.Time) error {
 		fmt.Errorf("unexpected %s request before SASL authentication", h.api.name))
 }
 
-// runBetweenRequests does the SASL work between two requests: it runs a login without request
-// headers, closes after a failed login, and switches to the shared buffers after a successful one.
+// runBetweenRequests does the SASL work between two requests: it runs an exchange without request
+// headers, closes the connection after a failed authentication, and switches to the shared buffers
+// after a successful one.
 func (s *saslSession) runBetweenRequests() error {
 	if s.headerless {
 		if err := s.authenticateWithoutHeaders(); err != nil {
@@ -89,8 +91,9 @@ func (s *saslSession) runBetweenRequests() error {
 	return nil
 }
 
-// SASLHandshake starts a login or a re-authentication and returns the listener's mechanisms. Call it within API.Serve.
-// After ErrSASLMechanism the connection closes once the response is written.
+// SASLHandshake starts an authentication or a re-authentication, and returns the listener's
+// mechanisms. Call it within API.Serve. After ErrSASLMechanism the connection closes once the
+// response is written.
 func (c *Call) SASLHandshake(mechanism string) ([]string, error) {
 	s := c.conn.sasl
 	if s == nil {
@@ -119,8 +122,9 @@ func (c *Call) SASLHandshake(mechanism string) ([]string, error) {
 	return names, nil
 }
 
-// SASLAuthenticate takes the client's next message. Call it within API.Serve. The lifetime is 0 unless a session that
-// expires has begun. After a *AuthError the connection closes once the response is written.
+// SASLAuthenticate processes the client's next message. Call it within API.Serve. The lifetime is 0
+// unless a session that expires has begun. After an *AuthError the connection closes once the
+// response is written.
 func (c *Call) SASLAuthenticate(message []byte) (reply []byte, lifetime time.Duration, err error) {
 	switch s := c.conn.sasl; {
 	case s == nil:
@@ -128,7 +132,7 @@ func (c *Call) SASLAuthenticate(message []byte) (reply []byte, lifetime time.Dur
 	case s.exchange == nil:
 		return nil, 0, ErrSASLState
 	default:
-		c.conn.releaseBigBodySlot(c) // a login may wait
+		c.conn.releaseBigBodySlot(c) // authentication may wait
 		reply, lifetime, err = s.step(message)
 		if s.closing {
 			c.MayWaitUntil(c.received.Add(c.conn.l.Security().FailureDelay))
@@ -201,8 +205,8 @@ func (s *saslSession) succeed(step SASLStep) (lifetime time.Duration) {
 	return lifetime
 }
 
-// authenticateWithoutHeaders runs the login after a handshake v0. A failure closes the connection without
-// a response.
+// authenticateWithoutHeaders runs the SASL exchange after a handshake v0. A failure closes the
+// connection without a response.
 func (s *saslSession) authenticateWithoutHeaders() error {
 	c := s.conn
 	if err := c.replies.flush(); err != nil {

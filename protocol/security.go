@@ -14,31 +14,33 @@ import (
 
 var errAuthFailed = errors.New("login failed")
 
-// Security is how a listener encrypts and authenticates. It is immutable.
+// Security holds a listener's encryption and authentication settings. It is immutable.
 type Security struct {
 	TLS       func() *tls.Config                      // nil: plain text
 	Principal func(*x509.Certificate) (string, error) // maps a verified client certificate to a principal
 
 	SASL            map[string]SASLMechanism // by name; nil: no SASL
-	MaxPreauthBytes int                      // the largest frame that is accepted before the SASL login
-	FailureDelay    time.Duration            // before a failed SASL login is answered
+	MaxPreauthBytes int                      // the largest frame that is accepted before SASL authentication
+	FailureDelay    time.Duration            // before the response to a failed SASL authentication
 
-	// Report receives every login. After a failure the principal is the claimed one, or empty.
+	// Report is called for every authentication attempt. After a failure the principal is the one
+	// that the client claimed, or empty.
 	Report func(who Identity, clientID string, failure error)
 
 	// These checks close connections that are already open. Each may be nil.
-	WatchPrincipal   func(principal string) RevocationCheck // for a login by certificate
+	WatchPrincipal   func(principal string) RevocationCheck // for authentication by client certificate
 	CheckCertificate func(tls.ConnectionState) error        // the client's certificate has been revoked
 	ReportRevoked    func(who Identity, cause error)
 }
 
-// SASLMechanism is a SASL mechanism of one listener.
+// SASLMechanism is a SASL mechanism as one listener configures it.
 type SASLMechanism struct {
 	Start       func() SASLExchange
 	MaxLifetime time.Duration // of a session; 0: unlimited
 }
 
-// SASLExchange takes the messages of one login in order. It may wait, and must not keep the message.
+// SASLExchange processes the messages of one authentication in order. It may block, and must not
+// keep the message.
 type SASLExchange func(ctx context.Context, message []byte) SASLStep
 
 // SASLStep is the result of one SASL message.
@@ -53,13 +55,14 @@ type SASLStep struct {
 	Bearer       bool            // the credential is an OAuth token
 	Issued       time.Time       // of that token; zero: not known
 	Groups       []string        // of that token; see Identity
-	CheckRevoked RevocationCheck // nil: the login cannot be revoked
+	CheckRevoked RevocationCheck // nil: the credentials cannot be revoked
 
-	// Failure ends the login. With a Reply, the client receives that first and fails at its next message (RFC 7628).
+	// Failure ends the exchange. If Reply is set too, the client receives it first and fails at its
+	// next message (RFC 7628).
 	Failure *AuthError
 }
 
-// AuthError is a failed SASL login.
+// AuthError reports a failed SASL authentication.
 type AuthError struct {
 	Message string // for the client
 	Cause   string // for the logs only; may be empty
@@ -67,8 +70,8 @@ type AuthError struct {
 
 func (e *AuthError) Error() string { return e.Message }
 
-// setUpTLSAndSASL runs the TLS handshake and prepares the SASL login, if the listener uses them.
-// The client has StallTimeout to complete both.
+// setUpTLSAndSASL runs the TLS handshake and prepares SASL authentication, if the listener uses
+// them. The client has StallTimeout to complete both.
 func (c *conn) setUpTLSAndSASL() error {
 	if c.l.Security == nil {
 		return nil
@@ -97,7 +100,7 @@ func (c *conn) markAuthenticated(who Identity, clientID string) {
 	}
 	c.identity.Store(&who)
 	security.Report(who, clientID, nil)
-	c.closeIfRevoked() // CloseRevoked may have passed this connection during the login
+	c.closeIfRevoked() // CloseRevoked may have checked this connection during the authentication
 }
 
 var errHandshake = errors.New("TLS handshake")

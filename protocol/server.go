@@ -43,7 +43,7 @@ type ServerOptions struct {
 
 	MaxFrameBytes int           // of one request
 	MemoryBudget  int64         // bytes of all frames together, if Memory is nil; a larger frame is read alone
-	MaxInFlight   int           // requests of one connection without an answer; then its socket is not read
+	MaxInFlight   int           // pending requests of one connection; at the limit its socket is not read
 	IdleTimeout   time.Duration // without a request, none in flight
 	StallTimeout  time.Duration // for progress on a partial frame, and on a response while memory is short
 
@@ -60,16 +60,18 @@ type ServerOptions struct {
 	// OnConnections, if set, gets the number of open connections after each change, without a lock.
 	OnConnections func(open int)
 
-	// ErrorStats counts writes, and the connections and logins that are refused. Refused gets the errors
-	// of each response that has any, with the names from TopicName. Each may be nil.
+	// ErrorStats counts writes, rejected connections and failed authentications. OnErrors is called
+	// with the errors of each response that has any, with topic ids resolved by TopicName. Each may
+	// be nil.
 	ErrorStats *errorstats.Counters
 	OnErrors   func(*Call, []ResponseError)
 	TopicName  func(uuid.UUID) string
 
 	SendBufferBytes, ReceiveBufferBytes int // of sockets; 0: the system decides and adapts
 
-	// Internal says that brokers are served, not clients: the table is not checked against APISpecs. The metrics of such a
-	// server have names of their own; pass the same Registry.
+	// Internal indicates that the server serves other brokers and not clients, so its APIs are not
+	// checked against APISpecs. The metrics of such a server have their own names; pass the same
+	// Registry.
 	Internal bool
 
 	Logger   *slog.Logger          // nil: discarded
@@ -92,7 +94,7 @@ type ListenerOptions struct {
 	Unlimited bool
 }
 
-// Features is what ApiVersions says about features (KIP-584).
+// Features holds the feature levels that ApiVersions reports (KIP-584).
 type Features struct {
 	Supported      []Feature
 	Finalized      []Feature // Max holds the finalized level
@@ -106,7 +108,7 @@ type Feature struct {
 	Min, Max int16
 }
 
-// Server accepts connections and serves the table on them.
+// Server accepts connections and serves the registered APIs on them.
 type Server struct {
 	opts      ServerOptions
 	log       *slog.Logger
@@ -118,7 +120,7 @@ type Server struct {
 	started   time.Time
 	nextID    atomic.Uint64
 
-	preauthBuffers *buffers      // for unauthenticated connections; their login slots are charged instead
+	preauthBuffers *buffers      // for unauthenticated connections; their pre-authentication slots are charged instead
 	handshakes     chan struct{} // a slot for each TLS handshake that may compute; half of the cores stay free
 	heavyQueue     *cpuHeavyQueue
 	failureLines   logRateLimit
@@ -127,7 +129,7 @@ type Server struct {
 	users          userTable
 
 	bigBodies       chan struct{} // a token for the one big body that may be decoded
-	versionFallback *apiEntry     // answers ApiVersions requests that are too new
+	versionFallback *apiEntry     // responds to ApiVersions requests that are too new
 
 	mu struct {
 		sync.Mutex
@@ -225,7 +227,7 @@ func (s *Server) listen() error {
 	return nil
 }
 
-// Memory is the budget that the server draws on.
+// Memory returns the server's memory budget.
 func (s *Server) Memory() *memory.Budget { return s.opts.Memory }
 
 // Addr is the address of the listener of that name, with the port that was chosen; nil for an unknown name.
@@ -247,8 +249,8 @@ func (s *Server) Close() error {
 	return errors.Join(errs...)
 }
 
-// Run serves until ctx ends and returns when every connection has ended: answers that are ready are still written,
-// requests without one get none.
+// Run serves until ctx is cancelled, and returns when every connection has closed. Completed
+// responses are still written; pending requests get no response.
 func (s *Server) Run(ctx context.Context) error {
 	var g sync.WaitGroup
 	ctx, cancel := context.WithCancel(ctx)

@@ -55,7 +55,7 @@ func TestDiffAPISpecs(t *testing.T) {
 	}
 }
 
-// The codec of messages knows every version that is to be served, but for what is listed here.
+// kmsg can encode and decode every version that Karst must serve.
 func TestKmsgSupportsEveryServedVersion(t *testing.T) {
 	for _, f := range APISpecs() {
 		if f.Support != "serve" {

@@ -2,9 +2,9 @@ package protocol
 
 import "github.com/twmb/franz-go/pkg/kmsg"
 
-// ReplyShareFetch answers a ShareFetch request with records that stay in their files. records has
-// an entry for each partition of r, in order, and replaces its Records. The ranges belong to the
-// answer from here on.
+// ReplyShareFetch responds to a ShareFetch request with records that are sent from their files.
+// records has an entry for each partition of r, in order, and replaces its Records. The call takes
+// ownership of the ranges.
 func (c *Call) ReplyShareFetch(r *kmsg.ShareFetchResponse, records [][]FileRange) {
 	if c.throttle > 0 {
 		r.ThrottleMillis = millis(c.throttle)

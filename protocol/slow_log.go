@@ -9,10 +9,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A request is timed from its receipt until its handler answers it. Unlike karst_request_seconds,
+// A request is timed from its receipt until its handler responds. Unlike karst_request_seconds,
 // that excludes the time until the response has been sent, which is often long in a healthy
 // cluster: a response can be queued behind a fetch that waits for records, and a consumer may not
-// read its socket while it processes records. A request is also logged if its client has given up.
+// read its socket while it processes records. A request is also logged if its client has
+// disconnected.
 
 const (
 	// slowRequestThreshold is the duration, beyond its intended wait, at which a request is logged.

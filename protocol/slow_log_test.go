@@ -18,9 +18,9 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// slowLog runs a server on a virtual clock, and returns the lines that it logs until a client has
-// sent the requests, and has read the responses after a pause. Produce and OffsetCommit take 3 s.
-// Fetch takes 1 s longer than its max wait, or 3 s longer if it names a topic.
+// slowLog runs a server on a virtual clock. It returns the lines that the server logs while a
+// client sends the requests and, after readDelay, reads the responses. Produce and OffsetCommit
+// take 3 s. Fetch takes 1 s longer than its max wait, or 3 s longer if it names a topic.
 func slowLog(t *testing.T, readDelay time.Duration, requests ...kmsg.Request) (lines []string) {
 	const slow = 3 * time.Second
 	synctest.Test(t, func(t *testing.T) {

@@ -10,12 +10,12 @@ const rawSockets = true
 // readSocket reads without blocking.
 func readSocket(fd uintptr, dst []byte) (int, error) { return unix.Read(int(fd), dst) }
 
-// writeMore writes without blocking and tells the kernel that more bytes follow.
+// writeMore writes without blocking, and indicates to the kernel that more bytes follow.
 func writeMore(fd uintptr, b []byte) (int, error) {
 	return unix.SendmsgN(int(fd), b, nil, nil, msgMore)
 }
 
-// writeVectored writes without blocking.
+// writeVectored writes several buffers with one system call, without blocking.
 func writeVectored(fd uintptr, chunks [][]byte, flags int) (int, error) {
 	return unix.SendmsgBuffers(int(fd), chunks, nil, nil, flags)
 }

@@ -7,21 +7,21 @@ import (
 	"strings"
 )
 
-// apiSpecsTSV lists every API key of Apache Kafka 4.4 with what Karst makes of it: serve, serve-later or refuse, and the
-// versions.
+// apiSpecsTSV lists every API key of Apache Kafka 4.4, with whether Karst serves it (see
+// APISpec.Support) and in which versions.
 //
 //go:embed testdata/apis.tsv
 var apiSpecsTSV string
 
-// APISpec describes an API key and the versions that Karst must serve.
+// APISpec describes one of Kafka's API keys and the versions that Karst must serve.
 type APISpec struct {
 	Key      int16
 	Name     string
-	Support  string // "serve"; "serve-later": not yet, not listed; "refuse": never
-	Min, Max int16  // -1 when refused
+	Support  string // "serve"; "serve-later": not yet, and not advertised; "refuse": never
+	Min, Max int16  // -1 if the API is never served
 }
 
-// APISpecs returns the known APIs by key.
+// APISpecs returns the known APIs, ordered by key.
 func APISpecs() []APISpec {
 	lines := strings.Split(strings.TrimSpace(apiSpecsTSV), "\n")
 	specs := make([]APISpec, 0, len(lines))
@@ -43,8 +43,9 @@ func mustParseInt16(s string) int16 {
 	return int16(n)
 }
 
-// DiffAPISpecs returns one line for each difference between a table and APISpecs: wrong versions, keys that must be refused,
-// and missing keys. It ignores private keys, and ApiVersions, which the server handles itself.
+// DiffAPISpecs returns one line for each difference between apis and APISpecs: wrong versions, keys
+// that must not be served, and missing keys. It ignores Karst's own keys, and ApiVersions, which
+// the server handles itself.
 func DiffAPISpecs(apis []API) []string {
 	byKey := map[int16]API{}
 	for _, a := range apis {
@@ -66,7 +67,7 @@ func DiffAPISpecs(apis []API) []string {
 	return diff
 }
 
-// checkAPIsSupported refuses a table that advertises unsupported APIs or versions, because clients
+// checkAPIsSupported rejects a table that advertises unsupported APIs or versions, because clients
 // would use them.
 func checkAPIsSupported(apis []API) error {
 	specs := map[int16]APISpec{}

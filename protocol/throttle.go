@@ -19,12 +19,14 @@ type Quotas interface {
 	// Begin runs before the handler and may throttle the call. It returns whether the server must
 	// call RecordHandlerTime afterwards.
 	Begin(*Call) (timed bool)
-	// RecordHandlerTime reports how long API.Serve ran. The time for which a call is parked afterwards is not included.
+	// RecordHandlerTime reports how long API.Serve ran. The time for which a call is parked
+	// afterwards is not included.
 	RecordHandlerTime(*Call, time.Duration)
 }
 
-// Throttle makes the response report a throttle time of d, and stops the connection from being read for d (KIP-219).
-// It does not wait. Call it before answering; the longest of several durations applies.
+// Throttle makes the response report a throttle time of d, and stops the connection from being read
+// for d (KIP-219). It does not block. Call it before responding; the longest of several durations
+// applies.
 func (c *Call) Throttle(d time.Duration) {
 	if d <= 0 {
 		return

@@ -19,10 +19,10 @@ const (
 type readerWait int8
 
 const (
-	notWaiting            readerWait = iota // not waiting: a request is being handled
+	notWaiting            readerWait = iota // a request is being handled
 	waitingForRequest                       // the first byte of a request
 	waitingForRestOfFrame                   // the rest of a request
-	waitingOffSocket                        // something other than the socket: an answer to leave, the end of a throttle, a password check
+	waitingOffSocket                        // a response to be sent, the end of a throttle, or a password check
 	waitingForMemory                        // a buffer
 )
 
@@ -32,7 +32,7 @@ type activity struct {
 	mu struct {
 		sync.Mutex
 		reading      readerWait
-		active       time.Duration // when the last request ended or the last answer left
+		active       time.Duration // when the last request was read or the last response was sent
 		frameSince   time.Duration // start of the wait for a partial frame; 0: none
 		got          int           // bytes of that frame received so far
 		writingSince time.Duration // 0: not writing
@@ -43,14 +43,15 @@ type activity struct {
 // timeouts holds the time limits of a connection.
 type timeouts struct {
 	idle, stall time.Duration
-	unread      time.Duration // for the peer to read an answer
+	unread      time.Duration // for the peer to read a response
 	lowMemory   bool          // others wait for memory
 	holdsUnread bool          // the connection is charged for responses while their pool is full
 }
 
-// timeouts returns the timeouts that apply now. A client that does not read, such as a consumer paused in a debugger,
-// keeps its connection as long as an idle one does, unless memory is short. The default idle timeout is the limit:
-// an unread answer keeps deleted segments on the disk.
+// timeouts returns the timeouts that apply now. A client that does not read, such as a consumer
+// paused in a debugger, keeps its connection as long as an idle one does, unless memory is short.
+// The default idle timeout is the upper limit, because an unread response keeps deleted segments on
+// the disk.
 func (o *ServerOptions) timeouts(lowMemory bool) timeouts {
 	p := timeouts{idle: o.IdleTimeout, stall: o.StallTimeout, unread: o.StallTimeout, lowMemory: lowMemory}
 	if !lowMemory && !o.Internal {

@@ -23,7 +23,8 @@ var (
 	errPlainOnTLS = errors.New("plaintext connection to a TLS listener; the client needs security.protocol=SSL or SASL_SSL")
 	errTLSOnPlain = errors.New("TLS connection to a plaintext listener; the client needs security.protocol=PLAINTEXT " +
 		"or SASL_PLAINTEXT")
-	// errNoKafkaClient is errPlainOnTLS for other bytes than Kafka's, as a port check sends them.
+	// errNoKafkaClient is errPlainOnTLS for a peer whose first bytes are not a Kafka request, such
+	// as a port check.
 	errNoKafkaClient = fmt.Errorf("%w", errPlainOnTLS)
 )
 

@@ -28,7 +28,8 @@ func openLogs(b *testing.B, o DirsOptions, rs []OpenRequest) *Dirs {
 	return d
 }
 
-// The cost of a thousand partitions on a real disk: to make them, to start over them after a clean stop, and to stop.
+// Measures creating a thousand partitions on a real disk, starting with them after a clean
+// shutdown, and shutting down.
 func BenchmarkThousandPartitions(b *testing.B) {
 	var rs []OpenRequest
 	for i := range int32(1000) {
@@ -59,7 +60,8 @@ func BenchmarkThousandPartitions(b *testing.B) {
 	b.ReportMetric(stop.Seconds()*1000/float64(b.N), "stop-ms")
 }
 
-// A start after kill -9 with many logs of one batch each, synced by one sync of the filesystem and by one for each.
+// Measures startup after kill -9 with many logs of one batch each, with one shared sync and with
+// one sync per log.
 func BenchmarkRecoverManyLogs(b *testing.B) {
 	const n = 2000
 	rs := make([]OpenRequest, n)
@@ -88,7 +90,7 @@ func BenchmarkRecoverManyLogs(b *testing.B) {
 	}
 }
 
-// What the watch costs an append, beside the write itself.
+// Measures the overhead that the diskWatch adds to an append.
 func BenchmarkWatchedWrite(b *testing.B) {
 	o := DirsOptions{Paths: []string{filepath.Join(b.TempDir(), "d")}, ClusterID: "c", NodeID: 1, StallTimeout: time.Minute}
 	d, err := OpenDirs(o)

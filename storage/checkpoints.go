@@ -20,27 +20,27 @@ import (
 )
 
 // checkpointer writes the offset checkpoints and the manifest of one log directory. The checkpoints
-// are Kafka's four files with one offset for each log: recovery point, high watermark, log start
-// and how far it is compacted. Each file covers all logs, so it is rewritten periodically, and only
-// if an offset has changed.
+// are Kafka's four files with one offset per log: the recovery point, the high watermark, the log
+// start offset and the cleaner offset. Each file covers all logs, so it is rewritten periodically,
+// and only if an offset has changed.
 //
-// A checkpoint may lag behind its log, which mostly costs time after a crash. But it must never be
-// ahead, because recovery takes a log that ends below its checkpoints for damaged. So they are
-// rewritten at once in two cases: before a log is truncated, and before a new log gets the name of
-// a removed one that they list.
+// A checkpoint may lag behind its log, which mostly just lengthens crash recovery. It must never be
+// ahead of the log, because recovery treats a log that ends below its checkpoints as corrupt. The
+// checkpoints are therefore rewritten immediately in two cases: before a log is truncated, and
+// before a new log reuses the name of a removed log that they still list.
 type checkpointer struct {
 	*env
 	dir      *directory
 	progress syncProgress
-	seed     maphash.Seed // seed for the manifest's hash in the field listed
+	seed     maphash.Seed // seed for manifestHash
 
-	// manifestUpdates counts the times that the manifest was brought up to date, or found to be so.
+	// manifestUpdates counts how often the manifest was rewritten or found to be up to date.
 	manifestUpdates atomic.Uint64
 
 	mu sync.Mutex // guards the fields below; held during I/O, never by an append
 	// The partitions that have recently left the directory, and the checkpoints that may list them.
 	stale        map[files.TopicPartition]checkpointSet
-	failed       checkpointSet // their last write has failed, but may have replaced the file
+	failed       checkpointSet // checkpoints whose last write failed, but may have replaced the file
 	manifestHash uint64        // hash of the manifest that this run wrote last; 0 for none
 }
 
@@ -61,9 +61,9 @@ func checkpointsWith(offsets dirstate.Offsets) (set checkpointSet) {
 const unknownOffset = math.MaxInt64
 
 // recoveryPointBytes is the number of synced bytes after which a directory writes its recovery
-// points without waiting for RecoveryPointInterval. It limits what a start after a crash must read.
-// Whenever the high watermarks are written, a sixteenth of it is enough to write the recovery
-// points too.
+// points without waiting for RecoveryPointInterval. It limits how much crash recovery has to read.
+// When the high watermarks are written anyway, a sixteenth of this amount is enough to write the
+// recovery points too.
 const recoveryPointBytes = 256 << 20
 
 // syncProgress counts the bytes that were synced in a log directory since the directory's recovery
@@ -167,8 +167,9 @@ func (dir *directory) writeRootFile(name string, b []byte) error {
 	return err
 }
 
-// beforeTruncate rewrites the checkpoints that lie above offset to, where a log is about to end. After a crash the truncation
-// would otherwise look like damage, and later records would be neither recovered (KAFKA-10101) nor compacted.
+// beforeTruncate rewrites the checkpoints that are above the offset to, at which a log is about to
+// be truncated. Otherwise the truncation would look like corruption after a crash, and later
+// records would be neither recovered (KAFKA-10101) nor compacted.
 func (c *checkpointer) beforeTruncate(s *slot, to int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -209,8 +210,9 @@ func (c *checkpointer) purgeAllStale() error {
 	return c.purgeLocked(all)
 }
 
-// purgeLocked rewrites some checkpoints, and forgets the removed partitions that none lists any
-// more. It always syncs the log directory, so that a power cut cannot give them their names back.
+// purgeLocked rewrites the given checkpoints, and forgets the removed partitions that no checkpoint
+// lists any more. It always syncs the log directory, so that a power loss cannot undo the renaming
+// of those partitions' directories.
 func (c *checkpointer) purgeLocked(set checkpointSet) (err error) {
 	if set == 0 {
 		err = c.dir.fs.SyncDir(c.dir.path)
@@ -279,8 +281,8 @@ func (c *checkpointer) run(ctx context.Context) {
 	}
 }
 
-// SaveLogStartOffsets makes the current start offsets of the logs survive a crash. It syncs each log up to its
-// start first, because a start beyond the end of the log would be ignored.
+// SaveLogStartOffsets makes the current start offsets of the logs durable. It first syncs each log
+// up to its start offset, because recovery would ignore a start offset beyond the end of the log.
 func (d *Dirs) SaveLogStartOffsets(logs []*commitlog.Log) error {
 	var err error
 	dirs := map[*directory]bool{}

@@ -17,13 +17,13 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// CleanerOptions say how compacted logs are cleaned. The zero value cleans nothing.
+// CleanerOptions configure log compaction. The zero value disables it.
 type CleanerOptions struct {
-	Threads        int           // log.cleaner.threads: most logs that are cleaned at a time; 0 cleans none
-	DedupeBytes    int64         // log.cleaner.dedupe.buffer.size: memory for keys, of all threads together; 0 is 128 MiB
+	Threads        int           // log.cleaner.threads: logs that are compacted concurrently; 0 disables compaction
+	DedupeBytes    int64         // log.cleaner.dedupe.buffer.size: memory for keys, shared by all threads; 0 is 128 MiB
 	LoadFactor     float64       // log.cleaner.io.buffer.load.factor: how full a table of keys may become; 0 is 0.9
-	BytesPerSecond float64       // log.cleaner.io.max.bytes.per.second, read and written, of all threads together; 0 for no bound
-	Backoff        time.Duration // log.cleaner.backoff.ms: pause when no log needs cleaning; 0 is 15 s
+	BytesPerSecond float64       // log.cleaner.io.max.bytes.per.second: reads and writes of all threads; 0 is unlimited
+	Backoff        time.Duration // log.cleaner.backoff.ms: delay when no log needs cleaning; 0 is 15 s
 }
 
 func (o CleanerOptions) withDefaults() *CleanerOptions {
@@ -35,7 +35,8 @@ func (o CleanerOptions) withDefaults() *CleanerOptions {
 	return &o
 }
 
-// SetCleaner replaces the cleaner's options: the rate at once, the others from the next pass on.
+// SetCleaner replaces the cleaner's options. The rate limit applies immediately, and the other
+// options from the next pass.
 func (d *Dirs) SetCleaner(o CleanerOptions) {
 	d.cleaner.configure(o.withDefaults())
 	timeutil.Wake(d.cleaner.wake)
@@ -104,7 +105,7 @@ func (c *cleaner) run(ctx context.Context) {
 
 // dirtiest returns the log that needs compaction most, or nil if no log needs it. A log that
 // exceeds max.compaction.lag.ms comes first. Otherwise it is the log with the highest dirty ratio,
-// among those above min.cleanable.dirty.ratio or on a hurried disk.
+// among those that are above min.cleanable.dirty.ratio or on a disk that is running out of space.
 func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool, o *CleanerOptions) *commitlog.Log {
 	var best *commitlog.Log
 	maximum, largest, now := 0.0, 0.0, c.o.ExpiryClock()
@@ -145,10 +146,10 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 		s.dir.compacted.add(l)
 	}
 	if errors.As(err, new(*files.FullError)) && freed > 0 {
-		return // the next pass has more room for what this one has passed over
+		return // the freed space lets the next pass compact what this one skipped
 	}
 	if s != nil && s.dir.watch.space.RunningOut() && freed <= stats.Before/16 && (err != nil || !stats.KeyMapFull) {
-		c.postpone(l, backoffAfter(began, c.o.Mono())) // or early passes would read the log all the time
+		c.postpone(l, backoffAfter(began, c.o.Mono())) // otherwise early passes would reread the log continuously
 	}
 	if err == nil && stats.To <= stats.From {
 		err = commitlog.ErrSegmentReplaced // no progress: back off
@@ -168,7 +169,8 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 	}
 }
 
-// cleanFailed postpones the log's next pass. A damaged log is skipped until it is rebuilt or reopened.
+// cleanFailed postpones the log's next pass. A corrupt log is skipped until it is rebuilt or
+// reopened.
 func (c *cleaner) cleanFailed(l *commitlog.Log, err error, o *CleanerOptions) {
 	retry := c.o.Mono().Add(max(o.Backoff, time.Second))
 	c.postpone(l, backoff{retry, retry})

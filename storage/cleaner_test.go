@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// compactedLog opens a compacted log of a rig with n settled records of two keys.
+// compactedLog opens a compacted log with n records of two keys, all of them eligible for
+// compaction.
 func (r *testHost) compactedLog(d *Dirs, tp files.TopicPartition, n int) *commitlog.Log {
 	r.t.Helper()
 	c := small()
@@ -34,10 +35,9 @@ func (r *testHost) compactedLog(d *Dirs, tp files.TopicPartition, n int) *commit
 	return l
 }
 
-// The cleaner compacts what is dirty enough, remembers how far it came over a restart, and leaves a damaged log alone
-// while the others go on.
-//
-// The cleaner skips a damaged log; truncation lowers the cleaner's checkpoint.
+// The cleaner compacts the logs that are dirty enough, and remembers its progress across a restart.
+// It skips a corrupt log and continues with the others. A truncation lowers the cleaner's
+// checkpoint.
 func TestCleanerCompactsDirtyLogsAndSkipsCorruptOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
@@ -124,7 +124,7 @@ func TestCompactedSegmentsAreUnlinkedAfterTheirDelay(t *testing.T) {
 	})
 }
 
-// log.cleaner.io.max.bytes.per.second holds for all threads together.
+// log.cleaner.io.max.bytes.per.second applies to all threads together.
 func TestCleanerIsThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
@@ -146,7 +146,7 @@ func TestCleanerIsThrottled(t *testing.T) {
 	})
 }
 
-// Old commits of groups go, as from any compacted topic.
+// Old offset commits are removed, as in any compacted topic.
 func TestOffsetsTopicShrinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)

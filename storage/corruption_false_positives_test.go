@@ -104,7 +104,7 @@ func TestPartitionDirectoryMayBeASymbolicLink(t *testing.T) {
 	r.close(d)
 }
 
-// A batch begins with zeros, so it can be sound although its first bytes lie in a lost sector.
+// A batch begins with zeros, so it can be intact even though its first bytes are in a lost sector.
 func TestLostSectorMayOverlapTheNextIntactBatch(t *testing.T) {
 	const sectorSize = 512
 	r := newTestHost(t, 1)

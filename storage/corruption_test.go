@@ -21,7 +21,8 @@ import (
 
 const ordersDir = "/d/orders-0"
 
-// batchBytes is the size of a batch of fill. A segment of small holds 23.
+// batchBytes is the size of a batch that fill appends. With the configuration small, a segment
+// holds 23 of them.
 const batchBytes = 171
 
 func segmentPath(base int64) string { return join(ordersDir, files.SegmentName(base)+files.SuffixLog) }
@@ -33,7 +34,7 @@ func (r *testHost) must(errs ...error) {
 	}
 }
 
-// edit changes a file behind the broker's back.
+// edit changes a file without the broker's knowledge.
 func (r *testHost) edit(path string, change func([]byte) []byte) {
 	r.t.Helper()
 	p, err := files.ReadIfExists(r.disk, path)
@@ -72,7 +73,8 @@ func (r *testHost) startWithRecords() (*Dirs, *commitlog.Log) {
 	return d, l
 }
 
-// rejoin does what follows from a broker's registration, once its open logs have their roles.
+// rejoin performs the steps that follow a broker's registration, once its open logs have their
+// roles.
 func rejoin(d *Dirs) error {
 	err := d.ConfirmRun()
 	for _, l := range d.table.logsOf(d.dirs[0]) {
@@ -81,7 +83,7 @@ func rejoin(d *Dirs) error {
 	return err
 }
 
-// restartIntact starts a process that must open the log without a doubt.
+// restartIntact starts a process that must open the log without suspecting any loss.
 func (r *testHost) restartIntact() (*Dirs, *commitlog.Log) {
 	r.t.Helper()
 	if report, err := inspect.Verify(r.disk, ordersDir, inspect.VerifyOptions{}); err != nil || report.Corrupt() {
@@ -107,7 +109,8 @@ func (r *testHost) expectCorrupt(d *Dirs) {
 	}
 }
 
-// repaired repairs a log in which Verify must find damage, and returns it with the number of its records.
+// repaired repairs a log in which Verify must find corruption, and returns it with the number of
+// its records.
 func (r *testHost) repaired() (l *commitlog.Log, records int) {
 	r.t.Helper()
 	if report, err := inspect.Verify(r.disk, ordersDir, inspect.VerifyOptions{}); err != nil || !report.Corrupt() {
@@ -186,7 +189,8 @@ func TestMissingDataIsReportedAndRepaired(t *testing.T) {
 	}
 }
 
-// After a kill no damaged byte is taken for a torn tail, even without a checkpoint, and it costs one batch.
+// After a kill, a corrupt byte is never mistaken for a torn tail, even without a checkpoint, and
+// the repair loses only one batch.
 func TestCorruptByteIsNotTruncatedAfterAKill(t *testing.T) {
 	testkit.Slow(t)
 	for _, at := range []struct{ base, batch int }{{0, 0}, {23, 5}, {23, 22}, {69, 10}} {
@@ -236,7 +240,7 @@ func TestCorruptLeaderEpochInABatchIsRepaired(t *testing.T) {
 	}
 }
 
-// No checkpoint is written yet, so that these losses cannot be proven.
+// No checkpoint has been written yet, so these losses can only be suspected.
 func TestSuspectedLossPersistsAfterRegistration(t *testing.T) {
 	for name, lose := range map[string]func(*testHost){
 		"file cut":       func(r *testHost) { r.shorten(segmentPath(69), 200) },
@@ -314,7 +318,8 @@ func TestIntentionalRemovalIsNotCorruption(t *testing.T) {
 	}
 }
 
-// A start that ends before it has recovered a log must not turn the losses of a power cut into damage.
+// If a run ends before it has recovered a log, the next run must not report the effects of an
+// earlier power loss as corruption.
 func TestPowerLossIsRememberedUntilTheLogIsRecovered(t *testing.T) {
 	r := newTestHost(t, 1)
 	d, l := r.startWithRecords()
@@ -334,7 +339,8 @@ func TestPowerLossIsRememberedUntilTheLogIsRecovered(t *testing.T) {
 	r.restartIntact()
 }
 
-// An earlier version, or Kafka, deletes and truncates without marks and without lowering the high watermark.
+// Kafka and earlier releases delete and truncate without recording gaps and without lowering the
+// high watermark.
 func TestChangesByKafkaOrOlderVersionsAreNotCorruption(t *testing.T) {
 	for name, run := range map[string]func(*testHost, dirstate.StartRecord){
 		"earlier version": func(r *testHost, s dirstate.StartRecord) {

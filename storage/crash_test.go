@@ -22,13 +22,14 @@ import (
 
 const eio = syscall.EIO
 
-// crashScenario is what one process does in the crash tests: two topics, one deleted and made anew, checkpoints, a clean stop. It
-// notes what it may rely on, and stops at the first error.
+// crashScenario is the work of one process in the crash tests: it writes to two topics, deletes and
+// recreates one of them, writes checkpoints, and shuts down cleanly. It records what must be
+// durable, and stops at the first error.
 type crashScenario struct {
 	r    *testHost
-	ends map[byte]int64 // by topic id: what was synced
-	gone bool           // clicks of id 2 was deleted
-	made bool           // clicks of id 3 was made
+	ends map[byte]int64 // the synced end offset, by topic id
+	gone bool           // the clicks topic with id 2 was deleted
+	made bool           // the clicks topic with id 3 was created
 }
 
 func (v *crashScenario) run() error {
@@ -77,7 +78,8 @@ func (v *crashScenario) runIn(d *Dirs) error {
 	return d.Close()
 }
 
-// replace makes clicks with one id, a log start and a high recovery point, and deletes it.
+// replace creates the clicks topic with one id, a log start offset and a high recovery point, and
+// then deletes it.
 func (v *crashScenario) replace(d *Dirs) error {
 	c, err := d.Open(clicks, v.r.id(2), small())
 	if err != nil {
@@ -116,7 +118,7 @@ func (v *crashScenario) write(l *commitlog.Log, id byte, n int) error {
 	return fill(l, 2) // not synced
 }
 
-// check starts once more, on a sound disk, and looks for all that was promised.
+// check starts once more, on a healthy disk, and verifies everything that must be durable.
 func (v *crashScenario) check() error {
 	d, err := OpenDirs(v.r.o)
 	if err != nil {
@@ -147,8 +149,8 @@ func (v *crashScenario) check() error {
 	return d.Close()
 }
 
-// The process may end at any operation, by itself or with the machine: what was synced is there, what was deleted is not
-// taken for something else, and no start fails.
+// The process may crash at any operation, through a kill or a power loss. Synced records survive, a
+// deleted log is not mistaken for another one, and startup never fails.
 func TestDirectoriesSurviveACrashAtEveryOperation(t *testing.T) {
 	testkit.Slow(t)
 	for _, power := range []bool{false, true} {
@@ -186,7 +188,7 @@ func crashDirs(t *testing.T, n int, seed uint64, power bool) (done bool) {
 			r.disk.KillProcess()
 		}
 	}
-	if seed%2 == 1 { // the second life begins with a full directory
+	if seed%2 == 1 { // run the scenario once first, so that the crashing run starts with existing logs
 		r.f = vfs.NewFaulty(r.disk)
 		r.o.FS = r.f
 		if err := v.run(); err != nil {
@@ -207,7 +209,7 @@ func crashDirs(t *testing.T, n int, seed uint64, power bool) (done bool) {
 		t.Fatal(err)
 	}
 	end()
-	for range 2 { // the second start finds what the first one made of it
+	for range 2 { // the second startup checks what the first one left
 		r.f = vfs.NewFaulty(r.disk)
 		r.o.FS = r.f
 		if err := v.check(); err != nil {
@@ -218,8 +220,8 @@ func crashDirs(t *testing.T, n int, seed uint64, power bool) (done bool) {
 	return done
 }
 
-// Any operation may fail once. Either all goes on, or the directory is offline; after a restart on a sound disk, what
-// was synced is there.
+// Any operation may fail once. Either the scenario continues, or the directory goes offline. After
+// a restart on a healthy disk, all synced records are present.
 func TestEveryDirectoryOperationFailsOnce(t *testing.T) {
 	testkit.Slow(t)
 	for _, cause := range []error{syscall.EIO, syscall.ENOSPC} {
@@ -245,7 +247,7 @@ func TestEveryDirectoryOperationFailsOnce(t *testing.T) {
 	}
 }
 
-// What OnSynced told stands after the worst power cut.
+// Records that OnSynced has reported survive the worst-case power loss.
 func TestRecordsReportedAsSyncedSurvivePowerLoss(t *testing.T) {
 	for seed := range uint64(20) {
 		r := newTestHost(t, seed, "/a", "/b")
@@ -277,8 +279,8 @@ func TestRecordsReportedAsSyncedSurvivePowerLoss(t *testing.T) {
 	}
 }
 
-// From any operation on, the disk fails as the kernel lets it. The broker is restarted in the same boot and works on;
-// the power cut after that takes nothing that was synced.
+// Starting at any operation, the disk fails in the ways that the kernel allows. The broker restarts
+// without a reboot and continues. A later power loss destroys no synced record.
 func TestSyncedRecordsSurviveKernelFaultsAtEveryOperation(t *testing.T) {
 	testkit.Slow(t)
 	for name, fault := range map[string]func(vfs.Op) *vfs.Fault{"full at the sync": vfs.FailSyncs(syscall.ENOSPC), "read-only": vfs.ReadOnly} {
@@ -287,7 +289,7 @@ func TestSyncedRecordsSurviveKernelFaultsAtEveryOperation(t *testing.T) {
 			v := &crashScenario{r: r, ends: map[byte]int64{}}
 			r.f = vfs.NewFaulty(r.disk)
 			r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-				if r.f.Count(vfs.MutatingKinds()...) < n || strings.HasPrefix(op.Path, "/karst.") { // DataDir is on a sound disk
+				if r.f.Count(vfs.MutatingKinds()...) < n || strings.HasPrefix(op.Path, "/karst.") { // DataDir is on a healthy disk
 					return nil
 				}
 				return fault(op)
@@ -305,8 +307,9 @@ func TestSyncedRecordsSurviveKernelFaultsAtEveryOperation(t *testing.T) {
 	}
 }
 
-// The disk stalls at any operation and then answers again. What comes too early is refused with a *StallError, the
-// directory returns to service, and a crash afterwards takes nothing that was synced.
+// The disk stalls at any operation and later responds again. Operations during the stall are
+// rejected with a *StallError, the directory returns to service, and a later crash destroys no
+// synced record.
 func TestDirectoryRecoversFromAStallAtEveryOperation(t *testing.T) {
 	testkit.Slow(t)
 	for _, end := range []func(*testHost){(*testHost).kill, (*testHost).powerLoss} {
@@ -339,7 +342,7 @@ func stallDirs(t *testing.T, n int, end func(*testHost)) (hit bool) {
 		t.Fatalf("stall at %d: %v, problems %v", n, err, during)
 	}
 	after(time.Second)
-	if l, err := d.Open(orders, r.id(1), small()); !errors.Is(err, ErrClosed) { // a stop does not wait for the disk
+	if l, err := d.Open(orders, r.id(1), small()); !errors.Is(err, ErrClosed) { // a shutdown does not wait for the disk
 		r.must(err)
 		r.must(v.write(l, 1, 3), d.checkpointAll())
 	}

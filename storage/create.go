@@ -14,9 +14,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// create makes the directory of a new partition. If many logs are created at once (the parameter
-// many), create syncs nothing, provided that syncDisks can later sync the whole file system for all
-// of them.
+// create makes the directory of a new partition. If it is part of a bulk creation (many), create
+// syncs nothing, provided that syncDisks can later sync the whole file system for all the new logs.
 func (d *Dirs) create(j *openJob, many bool) (err error) {
 	s, r := j.slot, *j.r
 	if !files.ValidTopic(r.Topic) || r.Partition < 0 {
@@ -58,7 +57,7 @@ func (dir *directory) writeTopicID(r OpenRequest, sharesSync bool) error {
 	}
 	err := files.WriteUnsynced(dir.fs, path, content)
 	if err != nil {
-		_ = dir.fs.Remove(path) // or the next attempt would take the file for a leftover of an earlier log
+		_ = dir.fs.Remove(path) // otherwise a retry would mistake the file for a leftover of an earlier log
 	}
 	return err
 }

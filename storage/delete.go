@@ -16,13 +16,15 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Delete removes a partition: its log refuses all calls, and its directory is renamed at once and
-// unlinked after file.delete.delay.ms. Reads in flight complete. An unknown partition is no error.
-// While the disk is stalled, Delete and Stray return at once and take effect when the stall ends.
+// Delete removes a partition. Its log fails all further calls, and its directory is renamed
+// immediately and unlinked after file.delete.delay.ms. Reads in flight complete. Deleting an
+// unknown partition is not an error. While the disk is stalled, Delete and Quarantine return
+// immediately and take effect when the stall ends.
 func (d *Dirs) Delete(tp files.TopicPartition) error { return d.remove(tp, files.SuffixDelete) }
 
-// Quarantine sets aside partitions that the cluster does not know: their directories are renamed, kept
-// for StrayTTL, and then deleted. A partition that has no log here is no error.
+// Quarantine turns the logs of the given partitions into stray logs, for example because the
+// cluster does not know the partitions. Their directories are renamed, kept for StrayTTL, and then
+// deleted. A partition without a local log is ignored.
 func (d *Dirs) Quarantine(tps ...files.TopicPartition) error {
 	d.removeFromManifests(tps)
 	errs := make([]error, len(tps))
@@ -34,8 +36,8 @@ func (d *Dirs) Quarantine(tps ...files.TopicPartition) error {
 
 func (d *Dirs) remove(tp files.TopicPartition, suffix string) error { return d.removeAt(tp, suffix, 0) }
 
-// removeAt takes a partition out of service and renames its directory with suffix. If Replace is
-// the caller, rebuildIndex is its metadata index, and otherwise 0.
+// removeAt takes a partition out of service and renames its directory with suffix. rebuildIndex is
+// the metadata index that was passed to QuarantineForRebuild, or 0 for any other removal.
 func (d *Dirs) removeAt(tp files.TopicPartition, suffix string, rebuildIndex uint64) error {
 	s, err := d.table.acquire(tp)
 	if err != nil {
@@ -53,7 +55,7 @@ func (d *Dirs) removeAt(tp files.TopicPartition, suffix string, rebuildIndex uin
 }
 
 // removePostponed completes the removals that were postponed because the disk stalled. It reports
-// whether they must wait longer.
+// whether the disk is still stalled.
 func (d *Dirs) removePostponed(dir *directory) (waiting bool) {
 	if dir.watch.stalled.Load() != nil {
 		return true
@@ -75,9 +77,9 @@ func (d *Dirs) removePostponed(dir *directory) (waiting bool) {
 	return false
 }
 
-// takeOutOfService takes a partition out of service and renames its directory. In an offline log directory
-// the files stay, and become a stray later. The caller has acquired s. Afterwards it holds the
-// returned slot instead, which has no directory.
+// takeOutOfService closes a partition's log and renames its directory with suffix. In an offline
+// log directory the files are left in place, and later become a stray log. The caller must have
+// acquired s. Afterwards it holds the returned slot instead, which has no directory.
 func (d *Dirs) takeOutOfService(s *slot, suffix string) (*slot, error) {
 	log := s.log
 	n := d.table.replaceSlot(s)
@@ -121,10 +123,10 @@ func (d *Dirs) renameRemovedDir(s *slot, suffix string, delay time.Duration) err
 		newPath = filepath.Join(dir.path, files.RetainedName(s.tp, unique))
 	}
 	if err := dir.fs.Rename(s.path(), newPath); err != nil {
-		// Remove the log from the manifest first, so that a half-moved log is not mistaken for a damaged
-		// one. The checkpointer retries a failed write and reports its error.
+		// Remove the log from the manifest first, so that a partially moved log is not mistaken for
+		// a corrupt one. The checkpointer retries a failed write and reports its error.
 		_ = dir.checkpoints.writeManifest()
-		if errors.Is(err, fs.ErrNotExist) { // the log has vanished, and maybe all others with it
+		if errors.Is(err, fs.ErrNotExist) { // the log has disappeared, possibly with the whole log directory
 			return dir.checkRoot()
 		}
 		if err := moveFiles(dir.fs, s.path(), newPath); err != nil {
@@ -143,8 +145,8 @@ func (d *Dirs) renameRemovedDir(s *slot, suffix string, delay time.Duration) err
 	if dir.hasLargeManifest() {
 		delay = max(delay, largeUnlinkDelay)
 	}
-	// Do not sync, because a topic may have thousands of partitions. If a power cut undoes the
-	// rename, the log is later set aside as a stray.
+	// Do not sync, because a topic may have thousands of partitions. If a power loss undoes the
+	// rename, the log is later quarantined as a stray log.
 	dir.deletions.add(deletedDir{path: newPath, due: d.o.Mono().Add(delay), unlistedAt: unlistedAt})
 	return nil
 }
@@ -163,8 +165,8 @@ func (d *Dirs) removeInPlace(s *slot, suffix string, cause error) error {
 
 // deletedDir is a directory that will be unlinked.
 type deletedDir struct {
-	// unlistedAt is the value of checkpointer.manifestUpdates from which the manifest lacks the log; 0 if
-	// that is unknown.
+	// unlistedAt is the value of checkpointer.manifestUpdates from which the manifest no longer
+	// lists the log, or 0 if that is unknown.
 	unlistedAt uint64
 
 	path   string
@@ -172,14 +174,14 @@ type deletedDir struct {
 	failed bool      // due is the time of a retry
 }
 
-// deletionQueue holds the directories of deleted partitions in one log directory, until they are
+// deletionQueue holds the directories of deleted partitions in one log directory until they are
 // unlinked.
 //
-// A deletion has two steps, because unlinking large files takes long. Delete only renames the
-// directory, which frees the partition's name at once. runDeletions unlinks it after
-// file.delete.delay.ms. The new name marks the directory as deleted, so the list need not be
-// stored: the next start finds what is left. While the disk is stalled even the rename could hang,
-// so the queue also holds the removals that were postponed.
+// A deletion has two steps, because unlinking large files is slow. Delete only renames the
+// directory, which immediately makes the partition's name available again. runDeletions unlinks the
+// directory after file.delete.delay.ms. The new name identifies the directory as deleted, so the
+// queue need not be persisted: the next startup finds the remaining directories. While the disk is
+// stalled, even the rename could hang, so the queue also holds postponed removals.
 type deletionQueue struct {
 	mu struct {
 		sync.Mutex
@@ -196,7 +198,8 @@ func (r *deletionQueue) add(x deletedDir) {
 	timeutil.Wake(r.wake)
 }
 
-// skipDelays ends the delay of the directories that wait.
+// skipDelays makes the queued directories due immediately, except those whose removal has failed
+// before.
 func (r *deletionQueue) skipDelays() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -252,7 +255,7 @@ func (d *Dirs) runDeletions(ctx context.Context, dir *directory) {
 		}
 		for i, x := range due {
 			if ctx.Err() != nil {
-				return // the next start finds the remaining directories again
+				return // the next startup finds the remaining directories again
 			}
 			err := dir.fs.RemoveAll(x.path)
 			dir.reportUnlink(x.path, err)

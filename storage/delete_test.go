@@ -80,7 +80,8 @@ func TestDeletionResumesAfterARestart(t *testing.T) {
 	})
 }
 
-// A new log under an old name begins from nothing, also after a crash that finds the old one's checkpoints.
+// A new log that reuses a name starts empty, even after a crash that leaves the old log's
+// checkpoints.
 func TestRecreatedLogInheritsNothing(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
@@ -124,7 +125,7 @@ func TestStrayLogIsKeptForDays(t *testing.T) {
 		after(3 * 24 * time.Hour)
 		stop()
 		r.close(d)
-		d = r.start() // the days are not counted anew
+		d = r.start() // a restart does not reset the expiry time
 		stop = r.run(d)
 		after(3 * 24 * time.Hour)
 		if len(r.names("/d")) != 1 {

@@ -29,28 +29,27 @@ type directory struct {
 	lock           io.Closer
 	disk           vfs.Disk // nil if the file system cannot be synced as a whole; opened before any log
 	id             uuid.UUID
-	root           fs.FileInfo    // what path led to at the start
+	root           fs.FileInfo    // the directory that path referred to at startup
 	device         string         // see vfs.Device
-	queue          *iosched.Queue // nil if the directory was offline at the start
-	offlineHandled atomic.Bool    // takeOffline has done its work
+	queue          *iosched.Queue // nil if the directory was offline at startup
+	offlineHandled atomic.Bool    // takeOffline has run
 
-	scanned           bool // the directory was readable at start, so its partitions are known
+	scanned           bool // the directory was readable at startup, so its partitions are known
 	clean             bool // the last run ended with a clean shutdown
 	suspectedLosses   dirstate.SuspectedLosses
-	registered        registrations        // as of the start
-	failureMarkerOnce sync.Once            // lets recordFailure write its files only once
+	registered        registrations        // as loaded at startup
+	failureMarkerOnce sync.Once            // ensures that the failure markers are written only once
 	start             dirstate.StartRecord // the content of karst.start for this run of the process
 
 	count       int          // partitions here, or being created here; guarded by slotTable.mu
 	slots       slotOrder    // guarded by slotTable.mu
 	total, free atomic.Int64 // bytes at the last measurement; -1 if unknown
 	strayBytes  atomic.Int64 // size of the stray logs at the last measurement
-	hasBallast  atomic.Bool  // the spare file that is deleted on a full disk (ballastFile) exists
-	// loggedNoBallast says that a failure to create the spare file (ballastFile) was already logged.
-	// Only measureSpace uses it.
-	loggedNoBallast bool
-	// loggedFull says whether the disk's reserve was reached when that was last logged. Only
+	hasBallast  atomic.Bool  // ballastFile exists
+	// loggedNoBallast is set if a failure to create ballastFile has already been logged. Only
 	// measureSpace uses it.
+	loggedNoBallast bool
+	// loggedFull is the disk-full state that was last logged. Only measureSpace uses it.
 	loggedFull bool
 	measuredAt time.Time // only measureSpace uses it
 
@@ -64,11 +63,11 @@ type directory struct {
 	strays       strayList
 	retained     retainedList
 	losses       lossReportList
-	trims        logQueue // need retention; see commitlog.Options.OnRetentionDue
-	compacted    logQueue // have replaced segments to unlink
+	trims        logQueue // logs that need retention; see commitlog.Options.OnRetentionDue
+	compacted    logQueue // logs with replaced segments to unlink
 	scrubs       logQueue // see Dirs.ScrubSoon
 	hooks        logHooks
-	createMu     sync.Mutex // held from the check that a name is free until its directory is made
+	createMu     sync.Mutex // held from checking that a name is unused until its directory is created
 }
 
 // logHooks are callbacks for commitlog.Options. All logs of a directory share them, so that no log
@@ -118,7 +117,8 @@ func newDirectory(d *Dirs, path string) *directory {
 // offline returns the error that took the directory out of service, or nil if it is online.
 func (dir *directory) offline() error { return dir.watch.offlineError() }
 
-// reuseName makes the directory forget an earlier log of tp, before a new one gets that name.
+// reuseName removes an earlier log of tp from the checkpoints and the journal, before a new log
+// gets that name.
 func (dir *directory) reuseName(tp files.TopicPartition) error {
 	if err := dir.checkpoints.purgeStale(tp); err != nil {
 		return err

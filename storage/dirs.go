@@ -38,7 +38,7 @@ type Dirs struct {
 	failures      chan *directory               // failed directories, for watchDisks to take offline
 }
 
-// env is what the parts of Dirs share.
+// env is the state that the components of Dirs share.
 type env struct {
 	o           DirsOptions
 	limits      atomic.Pointer[DirsLimits]
@@ -49,10 +49,10 @@ type env struct {
 	pageCache   *pageCacheLimiter
 }
 
-// FoundLog is a partition's directory that was there at start.
+// FoundLog is a partition's directory that existed at startup.
 type FoundLog struct {
 	files.TopicPartition
-	TopicID    uuid.UUID // zero when partition.metadata is missing or damaged
+	TopicID    uuid.UUID // zero if partition.metadata is missing or corrupt
 	Dir        string    // path of the log directory that holds it
 	Start, End int64     // from the clean shutdown marker or the checkpoints; End is -1 if unknown
 }
@@ -64,7 +64,7 @@ type DirInfo struct {
 	Device        string // identifies its file system; empty when unknown
 	Err           error  // why the directory is offline; nil if it is online
 	Total, Usable int64  // bytes of the file system, in which retained logs count as free; -1 when unknown
-	StrayBytes    int64  // the bytes that stray logs take
+	StrayBytes    int64  // the total size of the stray logs
 	BytesToFree   int64  // the bytes that must be freed before producers can write
 	Reserve       int64  // the bytes that producers must leave free
 	Cordoned      bool   // it gets no new logs; only Describe sets this
@@ -76,13 +76,14 @@ type LogInfo struct {
 	files.TopicPartition
 	TopicID uuid.UUID
 	Size    int64
-	Future  bool  // the log is the unfinished copy of a move to this directory
-	Lag     int64 // offsets that the unfinished copy still lacks
+	Future  bool  // the log is the incomplete destination of a move to this directory
+	Lag     int64 // offsets that the move has not copied yet
 }
 
-// OpenDirs locks the directories, checks their owner and reads what the last run left in them. It opens no log. A
-// directory that cannot be used is offline; it is an error if all are, if one belongs to another cluster or node
-// (*ForeignDirError), or if another process has one (vfs.ErrLocked).
+// OpenDirs locks the log directories, verifies their owner and reads the state that the last run
+// left in them. It opens no log. A directory that cannot be used goes offline. OpenDirs fails if
+// all directories are offline, if one belongs to another cluster or node (*ForeignDirError), or if
+// another process has locked one (vfs.ErrLocked).
 func OpenDirs(o DirsOptions) (*Dirs, error) {
 	if len(o.Paths) == 0 {
 		return nil, errors.New("no log directory is configured")
@@ -123,7 +124,8 @@ func newDirs(o DirsOptions) *Dirs {
 	return d
 }
 
-// FoundLogs lists the partitions that were on disk at start and are not deleted or set aside since, in order.
+// FoundLogs returns a sorted list of the partitions that were on disk at startup and have not been
+// deleted or quarantined since.
 func (d *Dirs) FoundLogs() []FoundLog {
 	d.table.mu.RLock()
 	defer d.table.mu.RUnlock()
@@ -233,7 +235,7 @@ func (d *Dirs) takeOffline(dir *directory, err error) {
 	}
 }
 
-// ErrClosed refuses work after Close.
+// ErrClosed is returned by operations that are called after Close.
 var ErrClosed = errors.New("log directories are closed")
 
 // Run does the background work until ctx ends: syncs, checkpoints, retention, compaction, scrubbing and moves. It waits
@@ -251,7 +253,7 @@ func (d *Dirs) Run(ctx context.Context) error {
 	return nil
 }
 
-// logger returns a logger that names the partition of l.
+// logger returns a logger with the topic and partition of l as attributes.
 func (e *env) logger(l *commitlog.Log) *slog.Logger {
 	tp := l.TopicPartition()
 	return e.o.Logger.With("topic", tp.Topic, "partition", tp.Partition)
@@ -260,11 +262,11 @@ func (e *env) logger(l *commitlog.Log) *slog.Logger {
 // Kinds of DirProblem.
 const (
 	DirOffline = "offline" // after an I/O error, until a restart
-	DirStalled = "stalled" // until the disk answers
-	DirFull    = "full"    // until there is room
+	DirStalled = "stalled" // until the disk responds
+	DirFull    = "full"    // until space is freed
 )
 
-// DirProblem says why a log directory accepts no writes.
+// DirProblem describes why a log directory accepts no writes.
 type DirProblem struct {
 	Path string
 	Kind string

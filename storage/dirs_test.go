@@ -42,7 +42,8 @@ func TestNewLogsGoToTheDirectoryWithTheFewestLogs(t *testing.T) {
 	r.close(d)
 }
 
-// A fresh directory: what is written, and that each step is durable before the next one counts on it.
+// Checks what is written to a new directory, and that each step is durable before the next one
+// relies on it.
 func TestFirstStartupSyncsEachStepInOrder(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
@@ -76,7 +77,7 @@ func TestLogsAreNotRecoveredOrReadAfterCleanShutdown(t *testing.T) {
 	r.fill(l, 100)
 	l.SetHighWatermark(70)
 	r.close(d)
-	for range 2 { // a run that does not touch the log keeps what is known
+	for range 2 { // a run that does not open the log preserves its recorded state
 		d = r.start()
 		want := []FoundLog{{orders, r.id(1), "/d", 0, 100}}
 		if d := cmp.Diff(want, d.FoundLogs()); d != "" {
@@ -110,7 +111,8 @@ func TestLogsAreRecoveredAfterAKill(t *testing.T) {
 	r.expectOffsets(r.log(d, orders, 1), 0, 100)
 }
 
-// A marker that outlives its removal (the removal was not on disk) must not declare the next crash clean.
+// If the removal of a clean shutdown marker never reached the disk, the marker must not make the
+// next crash look like a clean shutdown.
 func TestStaleShutdownMarkerIsIgnoredAfterPowerLoss(t *testing.T) {
 	testkit.Slow(t)
 	for n := 1; ; n++ {
@@ -153,7 +155,8 @@ func TestStaleShutdownMarkerIsIgnoredAfterPowerLoss(t *testing.T) {
 	}
 }
 
-// The marker names the run: one that was put back (a restored file) is of another.
+// The marker identifies the run that wrote it, so a marker that was restored from an earlier run is
+// ignored.
 func TestShutdownMarkerOfAnotherRunIsIgnored(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
@@ -175,7 +178,8 @@ func TestShutdownMarkerOfAnotherRunIsIgnored(t *testing.T) {
 	r.expectOffsets(r.log(d, orders, 1), 0, 20)
 }
 
-// Kafka does not know Karst's marker and leaves it where it is; what it rewrites beside it tells that it ran.
+// Kafka does not know Karst's marker and leaves it in place. The checkpoints that Kafka rewrites
+// reveal that it has run.
 func TestShutdownMarkerIsIgnoredAfterKafkaRan(t *testing.T) {
 	for _, change := range []func(r *testHost) error{
 		func(r *testHost) error { return r.disk.Remove("/d/" + dirstate.KafkaShutdownFile) },
@@ -202,7 +206,8 @@ func TestShutdownMarkerIsIgnoredAfterKafkaRan(t *testing.T) {
 	}
 }
 
-// Any bit of the small files may flip, after a clean stop or a crash: every record that was synced is there.
+// Any bit in the log directory's root files may flip, after a clean shutdown or a crash. Every
+// synced record must still be present.
 func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 	testkit.Slow(t)
 	names := []string{
@@ -273,7 +278,7 @@ func TestDirectoriesOfAnotherClusterOrNodeAreRejected(t *testing.T) {
 		t.Errorf("other node: %v", err)
 	}
 	r.o.NodeID = 1
-	r.close(r.start()) // the locks were given back
+	r.close(r.start()) // the locks were released
 }
 
 func TestSecondProcessCannotLockTheDirectory(t *testing.T) {
@@ -329,7 +334,7 @@ func TestEmptyDirectoryOfAnExistingNodeIsOffline(t *testing.T) {
 	if _, err := r.tryStart(); !errors.As(err, &empty) {
 		t.Errorf("only the empty one: %v", err)
 	}
-	if err := vfs.WriteAtomic(r.disk, "/b/"+newDiskFile, nil); err != nil { // replaced on purpose
+	if err := vfs.WriteAtomic(r.disk, "/b/"+newDiskFile, nil); err != nil { // the disk was replaced on purpose
 		t.Fatal(err)
 	}
 	r.close(r.start())

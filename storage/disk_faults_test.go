@@ -19,7 +19,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// captureLogs collects the log lines of the rig's processes. Read it only while they are idle.
+// captureLogs collects the log lines of the host's processes. Read the buffer only while they are
+// idle.
 func (r *testHost) captureLogs() *bytes.Buffer {
 	var b bytes.Buffer
 	r.o.Logger = slog.New(slog.NewTextHandler(&b, nil))
@@ -107,7 +108,7 @@ func TestProcessPauseIsNotADiskStall(t *testing.T) {
 }
 
 func TestDirectoryThatCannotBeRenamed(t *testing.T) {
-	for _, names := range []bool{true, false} { // whether its files can
+	for _, names := range []bool{true, false} { // whether its files can be renamed
 		for _, suffix := range []string{files.SuffixDelete, files.SuffixStray} {
 			r := newTestHost(t, 1)
 			d, _ := r.startWithRecords()
@@ -162,7 +163,7 @@ func TestSyncOfAReadOnlyDiskAcknowledgesNothing(t *testing.T) {
 	d, l := r.startWithRecords()
 	r.fill(l, 1)
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.Write { // the indexes get through
+		if op.Kind == vfs.Write { // index writes succeed
 			return nil
 		}
 		return vfs.ReadOnly(op)

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// measureSpace reads the disk's free space, by which commitlog.DiskSpace admits writes.
+// measureSpace reads the disk's free space, which commitlog.DiskSpace uses to admit or reject writes.
 func (dir *directory) measureSpace() {
 	// Read the size of the stray logs before the free space. A stray log that is deleted in between
 	// then still counts until its space shows as free.
@@ -52,8 +52,8 @@ func (dir *directory) measureSpace() {
 	}
 }
 
-// nextSpaceCheck returns the time until the free space is measured again. That is half the time in
-// which a fast disk could write the bytes that are left above its reserve.
+// nextSpaceCheck returns the time until the free space is measured again. That is half the time
+// that a fast disk would need to fill the free space above the reserve.
 func (dir *directory) nextSpaceCheck() time.Duration {
 	const fastest = 1 << 30 // bytes a second
 	left := time.Duration(float64(max(0, dir.watch.space.ProducerBudget())) / fastest * float64(time.Second) / 2)
@@ -64,8 +64,8 @@ func (dir *directory) nextSpaceCheck() time.Duration {
 // disk is full, so that checkpoints and the metadata log can still be written.
 const ballastFile = "karst.ballast"
 
-// updateBallast creates or deletes the spare file (ballastFile) according to the free space. Only
-// measureSpace calls it.
+// updateBallast creates or deletes ballastFile, depending on the free space. Only measureSpace
+// calls it.
 func (dir *directory) updateBallast(free, room int64) {
 	size := dir.o.BallastBytes
 	switch {
@@ -83,7 +83,7 @@ func (dir *directory) updateBallast(free, room int64) {
 	}
 }
 
-// dropBallast deletes the spare file (ballastFile) and reports whether that freed space.
+// dropBallast deletes ballastFile and reports whether that freed space.
 func (dir *directory) dropBallast() bool {
 	if !dir.hasBallast.Swap(false) {
 		return false
@@ -93,14 +93,15 @@ func (dir *directory) dropBallast() bool {
 	return err == nil
 }
 
-// DeleteBallastIfFull deletes the spare file karst.ballast in the log directories whose disk is almost full.
-// Call it before any other write at startup, so that a broker can restart on a full disk.
+// DeleteBallastIfFull deletes the ballast file, karst.ballast, in the log directories whose disk is
+// almost full. Call it before any other write at startup, so that a broker can restart on a full
+// disk.
 func DeleteBallastIfFull(fsys vfs.FS, paths []string, logger *slog.Logger) {
 	for _, path := range paths {
 		name := filepath.Join(path, ballastFile)
 		i, err := fsys.Stat(name)
 		if err != nil {
-			continue // there is no spare file to delete; OpenDirs reports a missing directory
+			continue // there is no ballast file to delete; OpenDirs reports a missing directory
 		}
 		if _, free, err := fsys.Space(path); err != nil || free >= i.Size()/2 {
 			continue

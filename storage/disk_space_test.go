@@ -23,7 +23,8 @@ func writeSteadily(logs []*commitlog.Log, bytes int) error {
 	return nil
 }
 
-// onSmallDisk runs a test with n logs on a disk of 4 MiB, where no periodic work comes in time.
+// onSmallDisk runs a test with n logs on a disk of 4 MiB, which fills up before any periodic task
+// runs.
 func onSmallDisk(t *testing.T, n int32, c commitlog.Config, test func(*testHost, *Dirs, []*commitlog.Log)) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)

@@ -20,8 +20,8 @@ type runClock struct {
 	tolerance    time.Duration
 }
 
-// after is time.After, and notes when the timer is due, so that capAtLastPause can tell if it fired
-// late.
+// after is like time.After, but records when the timer is due, so that capAtLastPause can detect
+// that it fired late.
 func (c *runClock) after(d time.Duration) <-chan time.Time {
 	c.due, c.tolerance = c.mono().Add(d), max(d, 250*time.Millisecond)
 	return time.After(d)
@@ -56,12 +56,12 @@ func (d *Dirs) watchDisks(ctx context.Context) {
 }
 
 // updateStall begins or ends the stall of a directory. A directory is stalled once a file operation
-// has run for longer than DirsLimits.StallTimeout. Its logs then refuse new writes at once, which would
-// otherwise queue behind the hung one. The stall ends when no running operation is older than a
-// quarter of that limit.
+// has run for longer than DirsLimits.StallTimeout. Its logs then reject new writes immediately,
+// because those would otherwise queue behind the hung operation. The stall ends when no running
+// operation is older than a quarter of the timeout.
 //
-// A stall does not take the directory offline, because the disk may answer again. Its logs stay
-// open: a write that returns late must not land in a file that was reopened meanwhile.
+// A stall does not take the directory offline, because the disk may respond again. Its logs stay
+// open: a write that completes late must not land in a file that has been reopened in the meantime.
 func (dir *directory) updateStall(clock *runClock) {
 	w, limit := dir.watch, dir.limits.Load().StallTimeout
 	age := w.oldestOpAge()

@@ -16,15 +16,15 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// diskWatch observes the file operations in one log directory. It wraps the file system
-// (watchedFS), so that the code of the logs need not report anything itself. It notices three
+// diskWatch monitors the file operations in one log directory. It wraps the file system
+// (watchedFS), so that the log code does not have to report anything itself. It detects three
 // conditions:
 //
-//   - An I/O error. It then refuses all operations until the next start: Linux drops the pages that
-//     it could not write, so a retried sync might succeed without the data.
-//   - A stall. A hung system call cannot be interrupted, so it records when each operation began,
-//     and watchDisks looks for overdue ones.
-//   - A full disk. It counts the written bytes against the budget that measureSpace sets.
+//   - An I/O error. All later operations then fail until the broker restarts. Linux drops the pages
+//     that it could not write, so a retried sync might succeed without the data.
+//   - A stall. A hung system call cannot be interrupted, so diskWatch records when each operation
+//     began, and watchDisks looks for overdue ones.
+//   - A full disk. diskWatch counts the written bytes against the budget that measureSpace sets.
 type diskWatch struct {
 	path   string
 	failed atomic.Pointer[files.OfflineError]
@@ -120,7 +120,7 @@ func (w *diskWatch) since(at int64) time.Duration {
 	return w.mono().Sub(w.base) - time.Duration(at)
 }
 
-// failOnDiskFault takes the directory offline if err is the disk's fault. It returns err.
+// failOnDiskFault takes the directory offline if err indicates a disk failure. It returns err.
 func (w *diskWatch) failOnDiskFault(err error) error {
 	if err != nil && diskFault(err) {
 		w.fail(err)
@@ -145,7 +145,8 @@ type watchedFS struct {
 	inner vfs.FS
 	w     *diskWatch
 	slot  *slot
-	// overwrites says that writes seldom take new space, so the next measurement finds what they took.
+	// overwrites indicates that writes rarely allocate new space. They are not counted against the
+	// write budget, and the next measurement of the free space accounts for them.
 	overwrites bool
 }
 

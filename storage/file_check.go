@@ -14,15 +14,16 @@ import (
 
 var errDirDisappeared = errors.New("it was removed, emptied or replaced while the broker was running")
 
-// fileCheckInterval is the time between two checks of that many logs. It grows with their number, so
-// that the checks cost little, but leaves a check the time to end within a minute.
+// fileCheckInterval returns the time between two file checks of the given number of logs. It grows
+// with that number, so that the checks stay cheap, but is short enough for a check to finish within
+// a minute.
 func fileCheckInterval(logs int) time.Duration {
 	return min(max(time.Duration(logs)*5*time.Millisecond, 4*time.Second), 45*time.Second)
 }
 
-// runFileChecks notices files that somebody takes away under the running broker, until ctx ends. A
-// log then fails as damaged, and stays in the manifest and the checkpoints, which tell the next
-// start what it lacks. If the log directory itself is gone, it goes offline.
+// runFileChecks detects files that are deleted or replaced while the broker is running, until ctx
+// ends. An affected log fails as corrupt. It stays in the manifest and the checkpoints, from which
+// the next startup learns what is missing. If the log directory itself is gone, it goes offline.
 func (dir *directory) runFileChecks(ctx context.Context) {
 	for timeutil.Sleep(ctx.Done(), fileCheckInterval(len(dir.table.slotsOf(dir)))) && dir.checkRoot() == nil {
 		for _, l := range dir.table.logsOf(dir) {
@@ -33,11 +34,11 @@ func (dir *directory) runFileChecks(ctx context.Context) {
 	}
 }
 
-// checkRoot takes the log directory offline if its path no longer leads to it. It returns the error
-// of a directory that is offline.
+// checkRoot takes the log directory offline if its path no longer refers to the directory that was
+// opened. It returns the directory's error if it is offline.
 func (dir *directory) checkRoot() error {
 	now, err := dir.fs.Stat(dir.path)
-	if err == nil && dir.device != "" && !os.SameFile(dir.root, now) { // without a device, files have no identity
+	if err == nil && dir.device != "" && !os.SameFile(dir.root, now) { // without a device id, files cannot be compared
 		err = fs.ErrNotExist
 	} else if err == nil {
 		_, err = dir.fs.Stat(filepath.Join(dir.path, files.MetaPropertiesFile))

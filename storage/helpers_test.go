@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// testHost is a machine with a disk, on which log directories are opened again and again.
+// testHost is a simulated machine with a disk, on which log directories can be opened repeatedly.
 type testHost struct {
 	t    testing.TB
 	disk *vfs.Mem
@@ -70,7 +70,7 @@ func (r *testHost) start() *Dirs {
 	return d
 }
 
-// run runs d in a bubble; the result stops it.
+// run runs d in a synctest bubble, and returns a function that stops it.
 func (r *testHost) run(d *Dirs) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -97,7 +97,7 @@ func (r *testHost) close(d *Dirs) {
 	}
 }
 
-// kill ends the process, cut the machine's power.
+// kill simulates kill -9 of the process.
 func (r *testHost) kill() {
 	r.f.Crash()
 	r.disk.KillProcess()
@@ -141,7 +141,7 @@ func (r *testHost) exists(path string) bool {
 	return err == nil
 }
 
-// names lists the directories of partitions in a log directory, in service and aside.
+// names lists the partition directories in a log directory, including deleted and stray ones.
 func (r *testHost) names(dir string) []string {
 	es, err := r.disk.ReadDir(dir)
 	if err != nil {
@@ -179,7 +179,7 @@ func (r *testHost) size(path string) int {
 	return int(i.Size())
 }
 
-// after lets time pass in a bubble and everything that is due happen.
+// after advances the time in a synctest bubble, and waits for all work that is due.
 func after(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
@@ -198,14 +198,14 @@ func (d *Dirs) Offline() []string {
 	return out
 }
 
-// small has tiny limits, so that few batches show every edge.
+// small returns a configuration with tiny limits, so that a few batches reach every boundary.
 func small() commitlog.Config {
 	c := commitlog.DefaultConfig()
 	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionAge = 4096, 200, -1
 	return c
 }
 
-// compacting has small segments that are compacted as soon as there is anything to do.
+// compacting configures small segments that are compacted as soon as there is anything to compact.
 func compacting(c *commitlog.Config) {
 	c.Delete, c.Compact, c.MinDirtyRatio, c.DeleteRetention = false, true, 0, time.Hour
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// ForeignDirError refuses a log directory of another cluster or node.
+// ForeignDirError is returned for a log directory that belongs to another cluster or node.
 type ForeignDirError struct {
 	Path      string
 	Kind      string // "cluster" or "node"
@@ -27,8 +27,8 @@ func (e *ForeignDirError) Error() string {
 		e.Path, e.Kind, e.Got, e.Kind, e.Want)
 }
 
-// EmptyDirError says that a log directory is empty although the node has run before. Most likely its disk is not mounted,
-// and using the directory would hide that.
+// EmptyDirError indicates that a log directory is empty although the node has run before. Most
+// likely its disk is not mounted, and using the directory would hide that.
 type EmptyDirError struct{ Path string }
 
 func (e *EmptyDirError) Error() string {
@@ -37,11 +37,11 @@ func (e *EmptyDirError) Error() string {
 		e.Path, newDiskFile)
 }
 
-// newDiskFile is a file that an operator creates in an empty log directory, to say that it is empty on
-// purpose.
+// newDiskFile is a file that an operator creates in an empty log directory to confirm that it is
+// meant to be empty.
 const newDiskFile = "karst.new"
 
-// identifyDirs locks all directories and verifies their owner. A returned error stops the start; an
+// identifyDirs locks all directories and verifies their owner. A returned error aborts startup; an
 // unusable directory only goes offline.
 func (st *startup) identifyDirs() error {
 	records := make([]*dirstate.StartRecord, len(st.dirs))
@@ -113,7 +113,7 @@ func (st *startup) lockAndIdentify(dir *directory, record **dirstate.StartRecord
 	return false, merr
 }
 
-// checkOwner refuses a directory of another cluster or node.
+// checkOwner returns a *ForeignDirError for a directory of another cluster or node.
 func (st *startup) checkOwner(dir *directory, m files.MetaProperties) error {
 	if m.ClusterID != st.o.ClusterID && m.ClusterID != "" {
 		return &ForeignDirError{dir.path, "cluster", st.o.ClusterID, m.ClusterID}
@@ -142,8 +142,9 @@ func (dir *directory) isEmpty() (bool, error) {
 	return true, nil
 }
 
-// initEmpty initializes an empty directory. It refuses if the node may have used that path before,
-// because the disk is then probably not mounted. An operator overrides that with newDiskFile.
+// initEmpty initializes an empty directory. It fails if the node may have used that path before,
+// because the disk is then probably not mounted. An operator can override this check with
+// newDiskFile.
 func (st *startup) initEmpty(dir *directory, records []*dirstate.StartRecord) error {
 	known, asked := false, false
 	for _, r := range records {
@@ -225,8 +226,9 @@ func (st *startup) beginRun(dir *directory, last *dirstate.State) error {
 	return dir.start.Write(dir.fs, dir.path)
 }
 
-// missingLogDir returns the path of a log directory that the broker's last run had and this run
-// lacks, or "". An offline directory does not count, because opening its logs fails.
+// missingLogDir returns the path of a log directory that the broker used in its last run but that
+// is missing in this run, or "". An offline directory does not count, because opening its logs
+// fails.
 func (st *startup) missingLogDir(last *dirstate.StartRecord) string {
 	if last == nil {
 		return ""

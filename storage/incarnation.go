@@ -16,29 +16,32 @@ import (
 // cluster registered, and the newest runs.
 const maxRecordedRuns = 32
 
-// RunHistory summarizes what the directories record about this run and earlier ones.
+// RunHistory summarizes what the log directories record about this run of the broker and earlier
+// runs.
 //
-// The broker needs it to tell the cluster whether its logs are complete. The logs alone cannot show
-// that: a directory that was restored from a disk snapshot, or that lost its unsynced records in a
-// power cut, looks intact. So each run of the process has a random id, its incarnation, and writes
-// it into every directory before it opens a log. A run is confirmed once the cluster has registered
-// it (ConfirmRun). Until then, what is known about earlier runs is carried over.
+// The broker needs it to report to the cluster whether its logs are complete. The logs alone cannot
+// show that: a directory that was restored from a disk snapshot, or that lost its unsynced records
+// in a power loss, looks intact. Each run of the process therefore has a random id, its
+// incarnation, which it writes into every directory before it opens a log. A run is confirmed once
+// the cluster has registered it (ConfirmRun). Until then, the information about earlier runs is
+// carried over.
 type RunHistory struct {
 	// Incarnation is the random id of this run. It was written into every directory before any log
 	// was opened.
 	Incarnation uuid.UUID
-	// KnownRuns lists the runs that all directories record: the last confirmed one and all since, including this one. If the
-	// cluster has registered another run, these directories are a copy, new or incomplete.
+	// KnownRuns lists the runs that all directories record: the last confirmed run and all later
+	// ones, including this one. If the cluster has registered any other run, these directories are
+	// an old copy, new or incomplete.
 	KnownRuns []uuid.UUID
-	// Clean says that the previous run shut down cleanly. SameBoot says that the machine has not
-	// rebooted since, so unsynced writes survived. Both cover all directories and are true for new
-	// ones. Both are false if any run since the last one that the cluster registered began after both
-	// a crash and a reboot, because the records that were lost then are still missing.
+	// Clean indicates that the previous run shut down cleanly. SameBoot indicates that the machine
+	// has not rebooted since that run, so unsynced writes have survived. Both cover all directories
+	// and are true for new ones. Both are false if any run since the last registered one began
+	// after a crash with a reboot, because the records that were lost then are still missing.
 	Clean, SameBoot bool
-	// SuspectedLosses lists why the logs may be incomplete in spite of Clean or SameBoot, with one marked log
-	// for each directory. It is complete after OpenAll.
+	// SuspectedLosses lists the reasons why the logs may be incomplete despite Clean or SameBoot.
+	// It includes at most one marked log per directory, and is complete only after OpenAll.
 	SuspectedLosses []string
-	// IntactSince is what SaveRegistration has last stored.
+	// IntactSince is the metadata index that SaveRegistration last stored.
 	IntactSince uint64
 }
 
@@ -77,8 +80,8 @@ func (d *Dirs) RunHistory() RunHistory {
 	return s
 }
 
-// ConfirmRun forgets the broker's earlier runs and the doubts, but no log's mark. Call it once
-// the cluster has registered this run.
+// ConfirmRun clears the broker's earlier runs and the suspected losses, but leaves the logs' marks.
+// Call it once the cluster has registered this run.
 func (d *Dirs) ConfirmRun() error {
 	d.confirmed.Store(true)
 	var errs []error
@@ -96,17 +99,18 @@ func (d *Dirs) ConfirmRun() error {
 // registeredFile holds registrations, as JSON.
 const registeredFile = "karst.registered"
 
-// registrations is what a directory remembers of the runs that the cluster has registered.
+// registrations is a log directory's record of the runs that the cluster has registered.
 type registrations struct {
 	IntactSince uint64 `json:"intact_since"`
-	// Runs are the latest ones. If the metadata names one of them, but not the last, then it is the
-	// metadata that is older, as after the recovery of a quorum.
+	// Runs are the most recently registered runs. If the metadata names one of them other than the
+	// last, then the metadata is out of date rather than the directory, for example after a quorum
+	// recovery.
 	Runs []string `json:"runs"`
 }
 
-// SaveRegistration notes that the cluster has registered this run, and the index of the metadata
-// log since which the logs have lost no unsynced record. It must come before ConfirmRun, which
-// forgets a power cut.
+// SaveRegistration records that the cluster has registered this run. intactSince is the metadata
+// log index since which the logs have lost no unsynced record. It must be called before ConfirmRun,
+// which erases the evidence of a power loss.
 func (d *Dirs) SaveRegistration(intactSince uint64) (err error) {
 	for _, dir := range d.dirs {
 		if dir.offline() == nil {
@@ -121,7 +125,7 @@ func (d *Dirs) SaveRegistration(intactSince uint64) (err error) {
 func (dir *directory) loadRegistrations() error {
 	text, err := files.ReadIfExists(dir.fs, filepath.Join(dir.path, registeredFile))
 	if text != nil && json.Unmarshal(text, &dir.registered) != nil {
-		dir.registered.IntactSince = math.MaxUint64 // no earlier moment is known to be safe
+		dir.registered.IntactSince = math.MaxUint64 // the file is corrupt, so no index is known to be safe
 	}
 	return err
 }

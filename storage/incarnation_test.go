@@ -51,7 +51,8 @@ func TestEarlierRunsAreListedUntilOneIsConfirmed(t *testing.T) {
 	if !slices.Equal(fourth.KnownRuns, []uuid.UUID{third.Incarnation, fourth.Incarnation}) || fourth.Clean || fourth.SameBoot {
 		t.Errorf("after another boot: %+v", fourth)
 	}
-	// What the power cut took is missing for as long as nobody was told, however well the next runs end.
+	// Until a run is confirmed, the power loss is still reported, however cleanly the following
+	// runs end.
 	if fifth := run(true, false); fifth.Clean || fifth.SameBoot {
 		t.Errorf("killed after another boot, which was not confirmed: %+v", fifth)
 	}
@@ -74,8 +75,9 @@ func TestRunListIsBoundedAndKeepsTheRegisteredRun(t *testing.T) {
 	}
 }
 
-// A disk that was replaced, or is not configured any more, takes its logs with it. The directories that are left must not
-// vouch for them: who has the run before on record would take the broker for one that has all it had.
+// A disk that was replaced or removed from the configuration takes its logs with it. The remaining
+// directories must then not list the earlier runs. Otherwise the cluster, which has the previous
+// run registered, would assume that the broker still has all its logs.
 func TestLostDirectoryClearsTheKnownRuns(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(t *testing.T, disk *vfs.Mem)
@@ -107,7 +109,7 @@ func TestLostDirectoryClearsTheKnownRuns(t *testing.T) {
 			r.close(d)
 			c.change(t, r.disk)
 			r.o.Paths, r.o.HasRunBefore = c.paths, true
-			for n := range 2 { // nobody was told of the first of these starts
+			for n := range 2 { // the first of these runs is not confirmed
 				d = r.start()
 				if got := slices.Contains(d.RunHistory().KnownRuns, first); got == c.lost && (n == 0 || c.lost) {
 					t.Errorf("start %d: the run before is known: %v", n, got)

@@ -13,10 +13,10 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// karst.disk.stall.ms, changed while the directories are in use: from then on a disk that hangs is stalled by it.
+// A change of karst.disk.stall.ms applies while the directories are in use.
 func TestStallTimeoutIsChangedAtRunTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newTestHost(t, 1) // never
+		r := newTestHost(t, 1) // stall detection is disabled at first
 		d := r.start()
 		l := r.log(d, orders, 1)
 		stop := r.run(d)
@@ -51,7 +51,8 @@ func TestStallTimeoutIsChangedAtRunTime(t *testing.T) {
 	})
 }
 
-// karst.disk.reserve likewise: appends are refused from the new reserve on, and taken again when it is taken back.
+// A change of karst.disk.reserve applies while the directories are in use: appends are rejected at
+// the new reserve, and accepted again when it is lowered.
 func TestDiskReserveIsChangedAtRunTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
@@ -74,7 +75,7 @@ func TestDiskReserveIsChangedAtRunTime(t *testing.T) {
 	})
 }
 
-// karst.flush.interval.ms likewise, also for what was written under the old one.
+// A change of karst.flush.interval.ms also applies to records that were written before it.
 func TestFlushIntervalIsChangedAtRunTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
@@ -103,7 +104,7 @@ func TestFlushIntervalIsChangedAtRunTime(t *testing.T) {
 	})
 }
 
-// cordoned.log.dirs likewise.
+// A change of cordoned.log.dirs applies while the directories are in use.
 func TestDirectoriesAreCordonedAtRunTime(t *testing.T) {
 	r := newTestHost(t, 1, "/a", "/b")
 	d := r.start()
@@ -121,15 +122,15 @@ func TestDirectoriesAreCordonedAtRunTime(t *testing.T) {
 	r.close(d)
 }
 
-// log.cleaner.dedupe.buffer.size and log.cleaner.io.buffer.load.factor bound how many keys a pass has room for, and with it
-// how far it comes; both may be changed at run time.
+// log.cleaner.dedupe.buffer.size and log.cleaner.io.buffer.load.factor limit the number of keys in
+// a pass, and therefore how far the pass gets. Both can be changed at run time.
 func TestDedupeBufferLimitsKeysPerCompactionPass(t *testing.T) {
 	const keySlotBytes = 24
 	const keys = 1000
 	for _, c := range []struct {
 		name    string
 		o       CleanerOptions
-		least   int // keys that a pass takes
+		least   int // minimum number of keys that a pass covers
 		maximum int
 	}{
 		{"as is", CleanerOptions{}, keys, keys},

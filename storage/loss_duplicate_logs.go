@@ -14,12 +14,14 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// A broker that runs without one of its log directories starts their partitions again elsewhere.
-// When the directory is back, such a partition has two logs, and the longer one is served. If the
-// new log has led without the old records, each has records that the other lacks. Their marks then
-// have different breaks, unlike those of the two logs that an interrupted move leaves.
+// A broker that runs without one of its log directories recreates that directory's partitions in
+// another one. When the directory returns, such a partition has two logs, and the longer one is
+// served. If the new log became the leader without the old records, each log has records that the
+// other does not have. Their marks then have different loss points, which distinguishes this case
+// from the two logs that an interrupted move leaves.
 
-// quarantineDuplicateLogs makes a kept stray of each such log that is not served, and reports the loss.
+// quarantineDuplicateLogs turns each diverged duplicate that is not served into a stray log that
+// does not expire, and reports the loss.
 func (st *startup) quarantineDuplicateLogs() {
 	for _, s := range st.table.mu.slots {
 		s.duplicates = slices.DeleteFunc(s.duplicates, func(second *slot) bool {
@@ -51,7 +53,7 @@ func (s *slot) quarantineIfDivergedFrom(served *slot) (kept bool, err error) {
 	if last, err := commitlog.ReadEndOffline(fsys, s.path()); err == nil && last.End > 0 {
 		lost.To = last.End
 	}
-	sum := sha256.Sum256(fmt.Appendln(nil, s.id, s.tp, own.LossPoint, base, size)) // the same after a crash
+	sum := sha256.Sum256(fmt.Appendln(nil, s.id, s.tp, own.LossPoint, base, size)) // a retry after a crash gets the same name
 	name := files.SuffixedDirName(s.tp, uuid.UUID(sum[:]), files.SuffixStray)
 	strayPath := filepath.Join(s.dir.path, name)
 	err = errors.Join(files.WriteUnsynced(fsys, filepath.Join(s.path(), dirstate.KeepFile), nil),

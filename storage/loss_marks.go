@@ -15,8 +15,9 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// What a start learns about a whole log directory becomes a mark on each of its logs, before any is
-// opened. The evidence stays until ConfirmRun, so a start that is interrupted marks them again.
+// When startup finds evidence that a whole log directory may have lost records, it marks each of
+// the directory's logs before any of them is opened. The evidence is kept until ConfirmRun, so the
+// logs are marked again if startup is interrupted.
 
 // markLogs marks the logs that were found in the directory.
 func (dir *directory) markLogs(placeholders map[string]LossReport) error {
@@ -43,8 +44,8 @@ func (dir *directory) markLogs(placeholders map[string]LossReport) error {
 	return errors.Join(errs...)
 }
 
-// missedRegisteredRun reports whether the broker has written its logs somewhere else since it last
-// used this directory.
+// missedRegisteredRun reports whether the last registered run of the broker wrote its logs
+// somewhere else, which means that this directory is out of date.
 func (dir *directory) missedRegisteredRun() bool {
 	if dir.o.RegisteredRun.IsZero() || slices.Contains(earlierRuns(dir.start.Previous), dir.o.RegisteredRun) ||
 		slices.Contains(dir.registered.Runs, dir.o.RegisteredRun.String()) {
@@ -54,13 +55,14 @@ func (dir *directory) missedRegisteredRun() bool {
 	return err != nil
 }
 
-// offlineMarkerPath is an empty file in the data directory. It says that the broker has run while this
-// log directory was offline, so that none of its logs was written.
+// offlineMarkerPath returns the path of an empty file in the data directory. That file records that
+// the broker ran while this log directory was offline, so none of its logs was written in that run.
 func (dir *directory) offlineMarkerPath() string {
 	return filepath.Join(dir.o.DataDir, fmt.Sprintf("karst.offline-%08x", files.Checksum([]byte(dir.key))))
 }
 
-// updateOfflineMarker brings the offlineMarkerPath up to date with this run.
+// updateOfflineMarker creates the offline marker if the log directory was offline at this startup,
+// and removes it otherwise.
 func (dir *directory) updateOfflineMarker() (err error) {
 	switch {
 	case dir.o.DataDir == "":
@@ -76,7 +78,8 @@ func (dir *directory) updateOfflineMarker() (err error) {
 	return errors.Join(err, dir.o.FS.SyncDir(dir.o.DataDir))
 }
 
-// pendingMarks remembers OpenRequest.MarkIfCreated until the log is open, which may take several attempts.
+// pendingMarks remembers OpenRequest.MarkIfCreated until the log is open, which may take several
+// attempts.
 type pendingMarks struct {
 	sync.Mutex
 	byReplica map[replicaID]incomplete.Causes
@@ -107,8 +110,8 @@ func (d *Dirs) markIfCreated(j *openJob) {
 	}
 }
 
-// EndAtCleanShutdown returns where a log that cannot be opened ended when it was last whole. It returns
-// false unless a clean stop has recorded that.
+// EndAtCleanShutdown returns the end that a log had when it was last intact, for a log that cannot
+// be opened now. It returns false unless a clean shutdown recorded that end.
 func (d *Dirs) EndAtCleanShutdown(tp files.TopicPartition) (commitlog.EpochEnd, bool) {
 	s, err := d.table.acquire(tp)
 	if err != nil {

@@ -13,20 +13,21 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// A broker that starts without its disk leads empty logs in place of its only replicas, and reports
-// their loss. When the disk is back, it may hide those logs, and nothing on it says whether they
-// have taken writes. So a clean stop notes in the data directory which of them are still empty. For
-// those partitions the disk has missed nothing, and nothing is lost.
+// A broker that starts without its disk creates empty placeholder logs for the partitions of which
+// it had the only replica, leads them, and reports a data loss. When the disk is mounted again, it
+// may hide the placeholders, and nothing on it shows whether they have received writes. A clean
+// shutdown therefore records in the data directory which placeholders are still empty. For those
+// partitions the returning disk has missed no writes, so nothing is lost.
 
 // placeholdersFile holds emptyPlaceholders, as JSON.
 const placeholdersFile = "karst.stand-ins"
 
 type emptyPlaceholders struct {
-	Run    string                `json:"run"`    // the note counts only while this run is the registered one
+	Run    string                `json:"run"`    // the list is valid only while this run is the registered one
 	Losses map[string]LossReport `json:"losses"` // by the name of the partition
 }
 
-// saveEmptyPlaceholders is called when nothing appends any more.
+// saveEmptyPlaceholders writes placeholdersFile. It must be called after all appends have stopped.
 func (d *Dirs) saveEmptyPlaceholders() {
 	note := emptyPlaceholders{d.incarnation.String(), map[string]LossReport{}}
 	for _, dir := range d.dirs {
@@ -57,8 +58,9 @@ func (d *Dirs) saveEmptyPlaceholders() {
 	}
 }
 
-// findEmptyPlaceholders returns the losses whose logs the registered run has left empty: those in
-// the note, and those that the directories of that run show, which also works after a crash.
+// findEmptyPlaceholders returns the data loss reports of the placeholder logs that the registered
+// run left empty. It finds them in placeholdersFile and in the log directories that the registered
+// run used. The second source also works after a crash.
 func (st *startup) findEmptyPlaceholders(states []*dirstate.State) map[string]LossReport {
 	found := map[string]LossReport{}
 	var note emptyPlaceholders
@@ -90,7 +92,8 @@ func (dir *directory) has(name string) bool {
 	return err == nil
 }
 
-// disprovedLosses returns the losses of those partitions that this directory brings back whole.
+// disprovedLosses returns the reports of those placeholders whose original, complete log is in this
+// directory.
 func (dir *directory) disprovedLosses(placeholders map[string]LossReport) map[string]LossReport {
 	if len(placeholders) == 0 || !dir.missedRegisteredRun() {
 		return nil
@@ -105,8 +108,8 @@ func (dir *directory) disprovedLosses(placeholders map[string]LossReport) map[st
 	return disproved
 }
 
-// dismissDisprovedLosses ends those reports in the directories of the empty logs, if they are still in
-// use.
+// dismissDisprovedLosses removes the disproved reports from the directories of the placeholder
+// logs, if those directories are still in use.
 func (st *startup) dismissDisprovedLosses() {
 	ids := map[string]bool{}
 	for _, dir := range st.dirs {

@@ -19,11 +19,12 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// lossesFile has a line of JSON for each loss that nobody has dismissed. It lies beside the
-// partitions and not in them, because a loss must outlive the move of a replica.
+// lossesFile has one line of JSON for each data loss report that has not been dismissed. It is
+// stored in the root of the log directory and not in a partition's directory, because a report must
+// remain after the replica has been moved or reassigned.
 const lossesFile = "karst.losses"
 
-// LossReport is a incomplete.Loss of some partition, as it is stored.
+// LossReport is the stored form of an incomplete.Loss of some partition.
 type LossReport struct {
 	ID        string    `json:"id"`
 	Topic     string    `json:"topic"`
@@ -33,27 +34,27 @@ type LossReport struct {
 	Certain   bool      `json:"certain"`
 	Reason    string    `json:"why"`
 	At        time.Time `json:"at"`
-	StrayName string    `json:"aside,omitempty"` // the name of the stray that was given the records
+	StrayName string    `json:"aside,omitempty"` // the name of the stray log that holds the records
 
 	FormerISR   *FormerISR `json:"witnesses,omitempty"`
-	PreviousRun string     `json:"run_before,omitempty"` // the registered run before the one that told it
+	PreviousRun string     `json:"run_before,omitempty"` // the registered run that preceded the reporting run
 }
 
-// FormerISR are the replicas that had all committed records before an unclean election. Each can
-// disprove its loss.
+// FormerISR lists the replicas that had all committed records before an unclean election: the
+// members of the ISR and the ELR. Any of them can later show that the election lost no records.
 type FormerISR struct {
 	TopicID       string           `json:"topic_id"`
-	ElectionEpoch int32            `json:"elected"` // the leader epoch that the election began
+	ElectionEpoch int32            `json:"elected"` // the leader epoch that began with the election
 	Incarnations  map[int32]string `json:"runs"`    // the incarnation of each broker at that time
 }
 
-// LossDetails is what is stored with a loss.
+// LossDetails is optional information that is stored with a data loss report.
 type LossDetails struct {
 	StrayPath string     // see ReportLoss
 	FormerISR *FormerISR // may be nil
 }
 
-// lossReportList holds the losses of one log directory.
+// lossReportList holds the data loss reports of one log directory.
 type lossReportList struct {
 	writing sync.Mutex // held during I/O, which a reader must not wait for
 	mu      struct {
@@ -77,7 +78,8 @@ func (x *lossReportList) change(edit func(map[string]LossReport)) {
 	edit(x.mu.byID)
 }
 
-// loadLosses skips a torn line: the evidence of a loss stays until its line is synced.
+// loadLosses reads the data loss reports. It skips a torn line, which is safe because the evidence
+// of a loss is not removed until its line is synced.
 func (dir *directory) loadLosses() error {
 	text, err := files.ReadIfExists(dir.fs, filepath.Join(dir.path, lossesFile))
 	for line := range bytes.Lines(text) {
@@ -92,26 +94,28 @@ func (dir *directory) loadLosses() error {
 	return err
 }
 
-// appendLine begins with the newline, which ends a line that was torn.
+// appendLine appends the report to text. It writes the newline first, to terminate a preceding line
+// that was torn.
 func (l LossReport) appendLine(text []byte) []byte {
-	line, _ := json.Marshal(l) // it has only strings, numbers and a time of the clock
+	line, _ := json.Marshal(l) // cannot fail: it has only strings, numbers and a valid time
 	return append(append(text, '\n'), line...)
 }
 
-// stableID derives an id from some offsets of a log as it is now, so that a step which is repeated
-// after a crash leaves nothing twice.
+// stableID derives an id from an offset range and the log's current state. A step that is repeated
+// after a crash gets the same id, and so creates no duplicate report or stray log.
 func (s *slot) stableID(l *commitlog.Log, r incomplete.Range) uuid.UUID {
 	sum := sha256.Sum256(fmt.Appendln(nil, s.id, s.tp, l.LastEpoch(), l.End(), r))
 	return uuid.UUID(sum[:])
 }
 
-// ReportLoss stores a loss until DismissLosses. aside is the path that QuarantineTail has returned, or
-// empty. After an error, the loss is listed only in this run.
+// ReportLoss stores a data loss report, which remains until DismissLosses removes it. strayPath is
+// the path that QuarantineTail returned, or empty. After an error, the report is listed only until
+// the broker restarts.
 func (d *Dirs) ReportLoss(log *commitlog.Log, lost incomplete.Loss, strayPath string) error {
 	return d.ReportLossWithDetails(log, lost, LossDetails{StrayPath: strayPath})
 }
 
-// ReportLossWithDetails is ReportLoss for a loss that may have witnesses.
+// ReportLossWithDetails is like ReportLoss, but can also store the former ISR.
 func (d *Dirs) ReportLossWithDetails(log *commitlog.Log, lost incomplete.Loss, note LossDetails) error {
 	s := d.table.slotOf(log)
 	if s == nil {
@@ -120,7 +124,8 @@ func (d *Dirs) ReportLossWithDetails(log *commitlog.Log, lost incomplete.Loss, n
 	return s.dir.reportLoss(s.stableID(log, lost.Range).String(), s.tp, lost, note)
 }
 
-// ReportStrayLoss is ReportLoss for records that a stray has, of a replica that is no longer here.
+// ReportStrayLoss is like ReportLoss, for records in a stray log whose replica is no longer on this
+// broker.
 func (d *Dirs) ReportStrayLoss(s StrayLog, lost incomplete.Loss) error {
 	dir, err := d.dirOfStray(s)
 	if err != nil {
@@ -129,7 +134,8 @@ func (d *Dirs) ReportStrayLoss(s StrayLog, lost incomplete.Loss) error {
 	return dir.reportLoss(filepath.Base(s.Path), s.TopicPartition, lost, LossDetails{StrayPath: s.Path})
 }
 
-// ReportNamedLoss is ReportLoss for something that has no log here. It replaces that name's last loss.
+// ReportNamedLoss is like ReportLoss, for data that has no log in these directories, such as the
+// metadata. It replaces any earlier report with the same name.
 func (d *Dirs) ReportNamedLoss(name, why string) (err error) {
 	lost := incomplete.Loss{From: incomplete.UnknownOffset, To: incomplete.UnknownOffset, Reason: why}
 	for _, dir := range d.dirs {
@@ -166,7 +172,8 @@ func (dir *directory) reportLoss(id string, tp files.TopicPartition, lost incomp
 	return errors.Join(err, f.Sync(), f.Close(), dir.fs.SyncDir(dir.path))
 }
 
-// LossReports lists the losses that nobody has dismissed, in no order. It never waits for a disk.
+// LossReports lists the data loss reports that have not been dismissed, in no particular order. It
+// never waits for a disk.
 func (d *Dirs) LossReports() (all []LossReport) {
 	for _, dir := range d.dirs {
 		all = append(all, dir.losses.list()...)
@@ -174,7 +181,7 @@ func (d *Dirs) LossReports() (all []LossReport) {
 	return all
 }
 
-// DismissLosses durably forgets the losses with the given ids. It deletes no record.
+// DismissLosses durably removes the data loss reports with the given ids. It deletes no records.
 func (d *Dirs) DismissLosses(ids []string) (err error) {
 	chosen := map[string]bool{}
 	for _, id := range ids {

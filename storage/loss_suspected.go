@@ -12,22 +12,22 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// A doubt is a sign of lost records that cannot be written into a log's mark yet: an I/O error in
-// the last run, a damaged journal, or a log that failed to open. It is stored before its evidence
-// is removed, and a start turns it into marks (loss_marks.go). A disk that has failed may accept no more
-// writes, so its failure is recorded as an empty file, the failure mark, also in the node's data
-// directory.
+// A suspected loss is evidence of lost records that cannot be stored in a log's mark yet: an I/O
+// error in the last run, a corrupt journal, or a log that failed to open. It is stored before the
+// evidence itself is removed, and startup converts it into marks (loss_marks.go). A failed disk may
+// accept no more writes, so its failure is recorded as an empty file, the failure marker, both in
+// the log directory and in the node's data directory.
 
 // recordPossibleLoss durably stores a reason to suspect that this log directory has lost records.
 func (dir *directory) recordPossibleLoss(reason string) error {
 	return dir.suspectedLosses.Add(dir.fs, dir.path, reason)
 }
 
-// failureMarkerTimeout limits the wait for the file that marks a log directory as failed to be written,
-// because its disk may hang.
+// failureMarkerTimeout limits the wait for the failure markers to be written, because the disk may
+// hang.
 const failureMarkerTimeout = time.Second
 
-// failureMarkerPaths returns the paths of the empty files that mark this log directory as failed.
+// failureMarkerPaths returns the paths of this log directory's failure markers.
 func (dir *directory) failureMarkerPaths() []string {
 	own := filepath.Join(dir.path, dirstate.FailureMarkerName(dir.id))
 	if dir.o.DataDir == "" {
@@ -36,8 +36,8 @@ func (dir *directory) failureMarkerPaths() []string {
 	return []string{filepath.Join(dir.o.DataDir, dirstate.FailureMarkerName(dir.id)), own}
 }
 
-// recordFailure writes the empty files that mark this log directory as failed in this run. It does so
-// only once.
+// recordFailure writes the failure markers if the log directory has gone offline in this run,
+// unless the cause was a stall. It writes them only once.
 func (dir *directory) recordFailure() {
 	if err := dir.offline(); err == nil || !dir.scanned || errors.As(err, new(*files.StallError)) {
 		return
@@ -48,7 +48,7 @@ func (dir *directory) recordFailure() {
 func (dir *directory) writeFailureMarkers() {
 	dir.failureMarkerOnce.Do(func() {
 		done := make(chan struct{})
-		go func() { // this goroutine ends when the disk answers
+		go func() { // this goroutine ends when the disk responds
 			defer close(done)
 			for _, path := range dir.failureMarkerPaths() {
 				if err := files.WriteUnsynced(dir.o.FS, path, nil); err != nil {
@@ -61,8 +61,8 @@ func (dir *directory) writeFailureMarkers() {
 	})
 }
 
-// hasFailureMarkerInDataDir reports whether the node's data directory holds the file that marks this
-// log directory as failed.
+// hasFailureMarkerInDataDir reports whether the node's data directory contains this log directory's
+// failure marker.
 func (dir *directory) hasFailureMarkerInDataDir() bool {
 	if dir.o.DataDir == "" {
 		return false
@@ -71,8 +71,9 @@ func (dir *directory) hasFailureMarkerInDataDir() bool {
 	return err == nil
 }
 
-// recordLastRun stores whether the logs may have lost records because of how the last run ended, in
-// karst.doubts and in the manifest. It must run before this run overwrites the evidence.
+// recordLastRun stores whether the logs may have lost records because of how the last run ended. It
+// writes the suspected losses and the manifest, and must run before this run overwrites the
+// evidence.
 func (dir *directory) recordLastRun(last *dirstate.State) error {
 	err := dir.suspectedLosses.Load(dir.fs, dir.path)
 	if err == nil && last.HadIOError {
@@ -90,8 +91,8 @@ func (dir *directory) recordLastRun(last *dirstate.State) error {
 	return err
 }
 
-// recordLateRecovery marks a log that may have lost unsynced records, although Start would report a
-// clean shutdown or the same boot. That happens if the last run did not recover this log.
+// recordLateRecovery marks a log that may have lost unsynced records even though RunHistory reports
+// a clean shutdown or the same boot. That happens if the last run did not recover this log.
 func (s *slot) recordLateRecovery() error {
 	if run := &s.dir.start; s.hint.SameBoot || run.Previous == nil || run.MayHaveLostUnsynced {
 		return nil
@@ -99,8 +100,8 @@ func (s *slot) recordLateRecovery() error {
 	return commitlog.ChangeMarkOffline(s.dir.fs, s.path(), incomplete.Mark{Causes: incomplete.Suspect}.Merge)
 }
 
-// recordOpenFailure stores the failure to open a log as a reason to suspect lost records. If the
-// reason cannot be written, it still counts in this run.
+// recordOpenFailure stores the failure to open a log as a suspected loss. If the reason cannot be
+// written to disk, it still applies in this run.
 func (s *slot) recordOpenFailure(err error) {
 	if s.stall() != nil {
 		s.dir.suspectedLosses.AddInMemory(err.Error())

@@ -9,13 +9,14 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// largeManifest is the number of logs in a directory above which a new log is not added to the
-// manifest at once, but with the next checkpoint. Creating topics one by one would otherwise take
+// largeManifest is the number of logs in a directory above which a new log is added to the manifest
+// with the next checkpoint instead of immediately. Creating topics one by one would otherwise take
 // quadratic time.
 const largeManifest = 1000
 
-// largeUnlinkDelay is the least time for which a deleted log stays in a directory with more logs
-// than that. One write of the manifest, usually the periodic one, then serves many deletions.
+// largeUnlinkDelay is the minimum delay before a deleted log is unlinked in a directory with more
+// than largeManifest logs. One write of the manifest, usually the periodic one, then covers many
+// deletions.
 const largeUnlinkDelay = 5 * time.Second
 
 func (dir *directory) hasLargeManifest() bool {
@@ -50,8 +51,8 @@ func (c *checkpointer) writeManifest() (err error) {
 	return nil
 }
 
-// beforeUnlink makes sure that the manifest does not list the directories, and that they keep
-// their new names through a power cut.
+// beforeUnlink ensures that the manifest no longer lists the directories, and that their new names
+// survive a power loss.
 func (c *checkpointer) beforeUnlink(dirs []deletedDir) error {
 	for _, x := range dirs {
 		if x.unlistedAt == 0 || c.manifestUpdates.Load() < x.unlistedAt {
@@ -105,8 +106,8 @@ func (d *Dirs) recordOpened(jobs []openJob) {
 	}
 }
 
-// removeFromManifests removes partitions from the manifests, with one write for each log directory.
-// If a manifest cannot be written now, takeOutOfService later removes each partition by itself.
+// removeFromManifests removes partitions from the manifests, with one write per log directory. If a
+// manifest cannot be written now, takeOutOfService later removes each partition individually.
 func (d *Dirs) removeFromManifests(tps []files.TopicPartition) {
 	slots := map[*directory][]*slot{}
 	d.table.mu.RLock()

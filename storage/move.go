@@ -18,27 +18,27 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// NoSuchDirError refuses a move to a directory that is not one of log.dirs.
+// NoSuchDirError is returned for a move to a directory that is not listed in log.dirs.
 type NoSuchDirError struct{ Path string }
 
 func (e *NoSuchDirError) Error() string { return e.Path + " is not a configured log directory" }
 
-// ErrCordoned refuses a move to a directory of cordoned.log.dirs.
+// ErrCordoned is returned for a move to a directory that is listed in cordoned.log.dirs.
 var ErrCordoned = errors.New("the log directory is cordoned")
 
-// NoSuchLogError refuses to move a partition that has no log here.
+// NoSuchLogError is returned for a move of a partition that has no log on this broker.
 type NoSuchLogError struct{ TopicPartition files.TopicPartition }
 
 func (e *NoSuchLogError) Error() string {
 	return "this broker has no log for " + e.TopicPartition.String()
 }
 
-// mover moves logs between directories, one at a time.
+// mover moves logs between log directories, one at a time.
 //
-// commitlog.Move copies the log into a directory with the suffix -future. Then the copy gets the
-// partition's name, and only after that is the original renamed to -delete. So a crash never leaves
-// the partition without a directory. The next start deletes an unfinished copy, and if it finds the
-// partition in two log directories, it uses the longer log.
+// commitlog.Move copies the log into a directory with the suffix -future. The copy is then renamed
+// to the partition's name, and only after that is the original renamed with the suffix -delete. A
+// crash therefore never leaves the partition without a directory. The next startup deletes an
+// unfinished copy. If it finds the partition in two log directories, it uses the longer log.
 type mover struct {
 	*env
 	logOptions func(*slot, commitlog.Config) commitlog.Options
@@ -55,7 +55,7 @@ type mover struct {
 	limiter ratelimit.Limiter // see SetMoveRate
 }
 
-// minMoveSleep is the shortest sleep of a throttled move. Shorter delays add up until they
+// minMoveSleep is the shortest sleep of a throttled move. Shorter delays accumulate until they
 // reach it.
 const minMoveSleep = 10 * time.Millisecond
 
@@ -163,7 +163,7 @@ func (mv *mover) setProgress(lag, size int64) {
 	mv.mu.Unlock()
 }
 
-// futureLogs lists the logs that are on their way to a directory.
+// futureLogs lists the logs that are being moved to a directory, or are queued for it.
 func (mv *mover) futureLogs(dir *directory) []LogInfo {
 	mv.mu.Lock()
 	defer mv.mu.Unlock()
@@ -308,9 +308,9 @@ func (mv *mover) renameDirectories(s, n *slot, tmp string) error {
 	}
 	if err == nil {
 		err = s.dir.fs.SyncDir(s.dir.path)
-		// The copy may go only once the old directory durably has its name again.
+		// The copy may be deleted only after the old directory's name has been durably restored.
 		if err != nil && (s.dir.fs.Rename(old, s.path()) != nil || s.dir.fs.SyncDir(s.dir.path) != nil) {
-			s.dir.watch.fail(err) // the next start finds the copy
+			s.dir.watch.fail(err) // the next startup finds the copy
 			return err
 		}
 	}

@@ -16,7 +16,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// A log moves while it is written to and read from: nothing is lost, who reads goes on, and a restart finds it there.
+// A log is moved during writes and reads. Nothing is lost, reads continue, and a restart finds the
+// log in its new directory.
 func TestMoveBetweenDirectories(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1, "/a", "/b")
@@ -62,7 +63,7 @@ func TestMoveBetweenDirectories(t *testing.T) {
 		}
 		held.Release()
 		r.fill(l, 1)
-		after(2 * time.Second) // the flusher knows the new place
+		after(2 * time.Second) // the flusher syncs the log in its new directory
 		if l.SyncedEnd() != 1201 {
 			t.Errorf("synced up to %d", l.SyncedEnd())
 		}
@@ -87,7 +88,8 @@ func TestMoveBetweenDirectories(t *testing.T) {
 	})
 }
 
-// A move keeps to its rate, also to one that changes while it runs, and can be called off however slow it is.
+// A move respects its rate limit, even if the limit changes during the move, and can be canceled
+// however slow it is.
 func TestMoveRespectsItsRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1, "/a", "/b")
@@ -118,7 +120,7 @@ func TestMoveRespectsItsRateLimit(t *testing.T) {
 		d.SetMoveRate(rate)
 		move("/b")
 		after(19 * time.Second)
-		at("/a/orders-0") // the last MiB goes without a pause
+		at("/a/orders-0") // the last MiB is copied without throttling
 		after(12 * time.Second)
 		at("/b/orders-0")
 
@@ -136,7 +138,7 @@ func TestMoveRespectsItsRateLimit(t *testing.T) {
 		if info := d.Describe()[1]; len(info.Logs) != 1 || !info.Logs[0].Future {
 			t.Errorf("%+v", info)
 		}
-		move("/a") // called off
+		move("/a") // cancels the move
 		after(time.Second)
 		if info := d.Describe()[1]; len(info.Logs) != 0 {
 			t.Errorf("%+v", info)
@@ -171,7 +173,7 @@ func TestInvalidMovesAreRejected(t *testing.T) {
 		if i := d.Describe()[1]; len(i.Logs) != 1 || !i.Logs[0].Future {
 			t.Errorf("%+v", i)
 		}
-		if err := d.Move(orders, "/a"); err != nil { // called off
+		if err := d.Move(orders, "/a"); err != nil { // cancels the move
 			t.Error(err)
 		}
 		if i := d.Describe()[1]; len(i.Logs) != 0 {
@@ -181,8 +183,8 @@ func TestInvalidMovesAreRejected(t *testing.T) {
 	})
 }
 
-// The process ends, or the power goes, at every operation of a move. What was synced is there once the directories are
-// opened again, and the log is in one of them.
+// The process is killed, or the power is lost, at every operation of a move. After a restart, all
+// synced records are present, and the log is in one of the directories.
 func TestCrashAtEveryOperationOfAMove(t *testing.T) {
 	for _, power := range []bool{false, true} {
 		for n := 1; !crashWhileMoving(t, n, power); n++ {

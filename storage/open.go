@@ -21,13 +21,14 @@ type OpenRequest struct {
 	files.TopicPartition
 	TopicID uuid.UUID
 	Config  commitlog.Config
-	New     bool // the partition was made just now: it cannot be in a directory that is offline
-	// MarkIfCreated marks the log if it has to be created.
+	New     bool // the partition was just created, so it cannot be in an offline directory
+	// MarkIfCreated is added to the log's mark if the log does not exist and has to be created.
 	MarkIfCreated incomplete.Causes
 }
 
-// Open returns the log of tp. An existing log is opened, and recovered after a crash; if it has another topic id, it is
-// set aside. A missing log is created, unless it may be in an offline directory: that is a *files.OfflineError.
+// Open returns the log of tp. An existing log is opened, and recovered after a crash; if it has a
+// different topic id, it is quarantined. A missing log is created, unless it may be in an offline
+// directory, in which case Open returns a *files.OfflineError.
 func (d *Dirs) Open(tp files.TopicPartition, id uuid.UUID, c commitlog.Config) (*commitlog.Log, error) {
 	var log *commitlog.Log
 	var err error
@@ -143,17 +144,17 @@ func (d *Dirs) prepareLogDir(ctx context.Context, j *openJob, many bool) {
 	case s.hint.Missing:
 		j.err = files.MissingDirectoryError(s.path())
 	case s.id.IsZero() && !j.r.TopicID.IsZero():
-		// The topic id is unknown: Kafka before 2.8 wrote the directory, or its creation was interrupted,
-		// or partition.metadata is damaged.
+		// The topic id is unknown: Kafka before 2.8 wrote the directory, or its creation was
+		// interrupted, or partition.metadata is corrupt.
 		if j.err = files.WritePartitionMetadata(s.dir.fs, s.path(), files.PartitionMetadata{TopicID: j.r.TopicID}); j.err == nil {
 			d.table.assign(s, s.dir, j.r.TopicID)
 		}
 	}
 }
 
-// quarantineOldTopic sets aside the log of an earlier topic with the same name and returns the slot
-// for the new one. If another log directory has a log of this partition with the right topic id, it
-// uses that log.
+// quarantineOldTopic quarantines the log of an earlier topic with the same name, and returns the
+// slot for the new topic. If another log directory has a log of this partition with the right topic
+// id, the slot uses that log.
 func (d *Dirs) quarantineOldTopic(s *slot, id uuid.UUID) (*slot, error) {
 	d.o.Logger.Warn("found a log of an earlier topic with the same name; keeping it as a stray log",
 		"topic", s.tp.Topic, "partition", s.tp.Partition, "dir", s.dir.path, "id", s.id, "want", id)
@@ -223,8 +224,8 @@ func (d *Dirs) openLog(j *openJob, limits recoveryLimits) (*commitlog.Log, error
 		return nil, err
 	}
 	if h := &s.hint; !h.Clean && !h.Tracked && !j.durable && !s.id.IsZero() {
-		// The log may have been created without a sync, as one of many, by a process that was
-		// killed before their shared sync.
+		// The log may have been created in bulk without a sync, by a process that was killed before
+		// the shared sync.
 		if err := files.Sync(s.dir.fs, filepath.Join(s.path(), files.PartitionMetadataFile)); err != nil {
 			return nil, err
 		}

@@ -11,10 +11,10 @@ import (
 // syncDisks syncs the file system once for many new or crashed logs, which saves several syncs per
 // log.
 //
-// A killed process may have left records and file names only in the page cache, where a power cut
-// could still lose them. No log is used before this sync, so it covers all that recovery reads.
-// Recovery syncs its own changes. Each call of OpenAll syncs again, to cover the changes of an
-// earlier attempt.
+// A killed process may have left records and file names only in the page cache, where a power loss
+// could still destroy them. No log is used before this sync, so it covers everything that recovery
+// reads. Recovery syncs its own changes. Each call of OpenAll syncs again, to cover the changes of
+// an earlier attempt.
 //
 // Like fsync, this sync reports a write-back error that the previous process never saw.
 func (d *Dirs) syncDisks(ctx context.Context, jobs []openJob, limits recoveryLimits) {
@@ -61,8 +61,8 @@ func (d *Dirs) syncOpened(jobs []openJob) {
 			switch {
 			case !j.durable || j.log == nil || j.slot.dir != dir || j.log.OldestUnsynced().IsZero():
 			case !j.r.Config.Fsync && dir.syncs.flushAfter(j.slot) < flushRecheck:
-				// Leave the sync to the periodic flusher: nobody waits for it, and it would slow the start
-				// down.
+				// Leave the sync to the periodic flusher: nobody waits for it, and it would slow
+				// down startup.
 				j.slot.markDirty()
 			case j.slot.markSyncWanted():
 				ask = append(ask, j.slot)

@@ -17,14 +17,14 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// newBulkTestHost is a rig on which three logs count as many.
+// newBulkTestHost returns a testHost on which three logs are enough for a shared sync.
 func newBulkTestHost(t testing.TB, seed uint64) *testHost {
 	r := newTestHost(t, seed)
 	r.o.SharedSyncThreshold = 3
 	return r
 }
 
-// openThree opens three logs at once. Those that fail are nil.
+// openThree opens three logs in one call. Those that fail to open are nil.
 func (r *testHost) openThree(d *Dirs, c commitlog.Config, fresh bool) (logs [3]*commitlog.Log, err error) {
 	var rs []OpenRequest
 	for i := range int32(len(logs)) {
@@ -44,7 +44,8 @@ func (r *testHost) three(d *Dirs, c commitlog.Config, fresh bool) [3]*commitlog.
 	return logs
 }
 
-// checkSurvivesPowerLoss syncs a record in each log, and finds it under its topic id after the worst cut.
+// checkSurvivesPowerLoss syncs a record in each log, and checks that the record and the topic id
+// survive the worst-case power loss.
 func (r *testHost) checkSurvivesPowerLoss(logs [3]*commitlog.Log) {
 	r.t.Helper()
 	for _, l := range logs {
@@ -64,8 +65,8 @@ func (r *testHost) checkSurvivesPowerLoss(logs [3]*commitlog.Log) {
 	}
 }
 
-// Many new logs are used only after one sync of the file system, and their topic ids survive a
-// power cut.
+// Logs that are created in bulk are used only after one sync of the file system, and their topic
+// ids survive a power loss.
 func TestManyNewLogsShareOneSync(t *testing.T) {
 	r := newBulkTestHost(t, 1)
 	d := r.start()
@@ -122,7 +123,7 @@ func TestNewLogsFailToOpenIfTheirSyncFails(t *testing.T) {
 	}
 }
 
-// Linux would report the error to only one of them.
+// Linux would report the error to only one of two overlapping syncs.
 func TestOverlappingFileSystemSyncsBothReportAFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newBulkTestHost(t, 1)
@@ -144,8 +145,8 @@ func TestOverlappingFileSystemSyncsBothReportAFailure(t *testing.T) {
 	})
 }
 
-// The process is killed before it has marked the directory. The page cache shows records that the
-// disk never got, and the next sync has nothing to report.
+// The process is killed before it has written the failure marker. The page cache contains records
+// that never reached the disk, and the next sync has no error to report.
 func TestRecordsOfAFailedSyncAreOnTheDiskOrGoneAfterAKill(t *testing.T) {
 	// The last ones are too large to be written again, or have a second segment.
 	for _, c := range []struct{ records, segmentBytes int32 }{{3, 1 << 20}, {200, 1 << 20}, {40, 4096}} {
@@ -161,7 +162,7 @@ func TestRecordsOfAFailedSyncAreOnTheDiskOrGoneAfterAKill(t *testing.T) {
 			}
 		}
 		r.kill()
-		served, _ := r.openThree(r.start(), config, false) // a log that is refused serves nothing
+		served, _ := r.openThree(r.start(), config, false) // a log that fails to open serves nothing
 		r.f.Crash()
 		r.disk.LoseUnsynced()
 		kept, _ := r.openThree(r.start(), config, false)
@@ -176,7 +177,8 @@ func TestRecordsOfAFailedSyncAreOnTheDiskOrGoneAfterAKill(t *testing.T) {
 	}
 }
 
-// The start after a kill is cut short by a power cut. What was synced before is still there.
+// The startup after a kill is interrupted by a power loss. Records that were synced earlier are
+// still present.
 func TestPowerLossAtEveryOperationOfBulkRecovery(t *testing.T) {
 	for seed := range uint64(5) {
 		for n, crashed := 1, true; crashed; n++ {
@@ -277,7 +279,7 @@ func TestEpochsOfRecoveredLogsAreSyncedSoon(t *testing.T) {
 	}
 }
 
-// A start after a crash would otherwise read each of them from the disk.
+// Otherwise crash recovery would read each of these logs from the disk.
 func TestRecoveryPointsOfManySmallLogsAreRecordedEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newBulkTestHost(t, 1)
@@ -324,8 +326,9 @@ func TestOnlyLargeLogsAmongManyAreRecoveredOneByOne(t *testing.T) {
 	}
 }
 
-// A log that is too small for an index entry leaves its index files alone while it runs. A power
-// cut may have left entries of lost records in them, which Kafka would trust after a clean stop.
+// The index files of a log that is too small for an index entry are not touched while the broker
+// runs. A power loss may have left entries for lost records in them, which Kafka would trust after
+// a clean shutdown.
 func TestIndexOfASmallLogIsWrittenAtShutdown(t *testing.T) {
 	for kept := range int64(2) {
 		r := newTestHost(t, 1)

@@ -23,7 +23,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// A directory that Kafka closed is opened without recovery, and written to; one that it did not close is recovered.
+// A directory that Kafka shut down cleanly is opened without recovery and accepts writes. Any other
+// directory is recovered.
 func TestKafkaLogDirectoryIsOpened(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		r := newTestHost(t, 1)
@@ -110,8 +111,10 @@ func TestOpenAllReportsEachLog(t *testing.T) {
 	r.close(d)
 }
 
-// TestNewLogsCostTwoSyncsEach: one of the file with the topic's id and one of the partition's directory, which also has
-// the first segment's name; and one for the names of all. Three brokers on one disk make a topic three times.
+// Each new log costs two syncs: one of the file with the topic id, and one of the partition's
+// directory, which also covers the first segment's name. One more sync covers the names of all new
+// directories. The cost matters because three brokers that share a disk create each topic three
+// times.
 func TestNewLogsCostTwoSyncsEach(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
@@ -194,7 +197,7 @@ func TestConcurrentOpensAndDeletesAreSerialized(t *testing.T) {
 	}
 }
 
-// Recovery leaves a processor to others, however many threads are asked for.
+// Recovery leaves one processor free, however many threads are configured.
 func TestRecoveryConcurrencyIsBounded(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
 	r := newTestHost(t, 1, "/a", "/b")

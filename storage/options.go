@@ -23,60 +23,66 @@ import (
 type DirsOptions struct {
 	FS    vfs.FS
 	Paths []string // log.dirs
-	// DataDir is the node's data directory. A log directory that fails is marked there, since its own disk may accept
-	// nothing any more. It may be empty.
+	// DataDir is the node's data directory, or empty. The failure of a log directory is recorded
+	// there, because the failed disk may accept no more writes.
 	DataDir string
-	// Devices has the disks' queues, which the metadata log shares. It may be nil.
+	// Devices provides the I/O queue of each disk, which the metadata log uses too. It may be nil.
 	Devices *iosched.Devices
 
-	ClusterID string // a directory of another cluster is refused
-	NodeID    int32  // a directory of another node is refused
-	// HasRunBefore says that this node has run before. An empty directory is then taken for an unmounted disk and is offline,
-	// unless the other directories show that its path is new.
+	ClusterID string // a directory of another cluster is rejected
+	NodeID    int32  // a directory of another node is rejected
+	// HasRunBefore indicates that this is not the node's first run. An empty directory is then
+	// assumed to be an unmounted disk and goes offline, unless the other directories show that its
+	// path is new.
 	HasRunBefore bool
 
 	Incarnation uuid.UUID // the id of this run of the process; zero generates one
-	// RegisteredRun is the last run that the cluster has registered, or zero. The logs of a directory
-	// that does not know it are marked.
+	// RegisteredRun is the last run that the cluster has registered, or zero. If a directory has no
+	// record of that run, its logs are marked.
 	RegisteredRun uuid.UUID
 
 	Wall, Mono func() time.Time // nil is time.Now
-	// ExpiryClock is the time by which anything is deleted for its age; nil is Wall. It can be far behind.
+	// ExpiryClock returns the time that is used for all age-based deletion; nil means Wall. It can
+	// be far behind Wall.
 	ExpiryClock func() time.Time
 	Logger      *slog.Logger // nil discards
 	Failures    *taskhealth.Tracker
-	// Cutoff returns the time of Wall since which the cluster has run for a term. nil: it always ran.
+	// Cutoff returns the wall-clock time since which the cluster has been running for a total of
+	// term, not counting downtime. If it is nil, the cluster is assumed to have had no downtime.
 	Cutoff     func(term time.Duration) time.Time
 	Registerer prometheus.Registerer
-	BootID     func() string // changes with every start of the machine; nil reads the kernel's
+	BootID     func() string // changes with every boot of the machine; nil reads the kernel's boot id
 	Rand       io.Reader     // for ids; nil is crypto/rand
 
 	MaxOpenFiles    int // cap on open files of all logs; 0 is half of the descriptor limit
 	RecoveryThreads int // num.recovery.threads.per.data.dir; 0 is 2. All directories together leave one processor free
-	// SharedSyncThreshold is the number of logs at which one sync of the whole file system replaces their own syncs; 0 is 200. Such a
-	// sync also waits for the data of other programs.
+	// SharedSyncThreshold is the number of logs at which one sync of the whole file system replaces
+	// their individual syncs; 0 is 200. Such a sync also waits for the data of other programs.
 	SharedSyncThreshold   int
-	SyncWorkers           int           // most small, and most large syncs at a time in one directory; 0 is 8
+	SyncWorkers           int           // concurrent syncs per directory, for small and large syncs separately; 0 is 8
 	RetentionInterval     time.Duration // log.retention.check.interval.ms; 0 is 5 minutes
 	HighWatermarkInterval time.Duration // replica.high.watermark.checkpoint.interval.ms; 0 is 5 s. Log starts are written with it
 	RecoveryPointInterval time.Duration // log.flush.offset.checkpoint.interval.ms; 0 is 1 minute
-	StrayTTL              time.Duration // how long the log of an unknown partition is kept; 0 is 7 days
+	StrayTTL              time.Duration // how long a stray log is kept; 0 is 7 days
 	DirsLimits
 	// DeleteGrace returns karst.delete.grace, for which the logs of deleted topics are retained; nil is 0.
 	DeleteGrace func() time.Duration
-	// Pinned reports whether a restore reads a retained log, which then neither expires nor is
+	// Pinned reports whether a restore is reading a retained log, which then neither expires nor is
 	// evicted. It may be nil.
 	Pinned func(topic uuid.UUID, partition int32) bool
-	// BallastBytes is the size of a spare file in each directory, which is deleted when the disk is almost full; 0 for none.
+	// BallastBytes is the size of the ballast file in each directory, which is deleted to free
+	// space when the disk is almost full; 0 for none.
 	BallastBytes int64
 
 	Cleaner CleanerOptions // settings for compaction
 	Scrub   ScrubOptions   // background verification of checksums
 
-	// OnSynced is called, without locks, after a sync of a log, with the end that is now on disk.
+	// OnSynced is called, without locks, after a log has been synced, with the end offset that is
+	// now durable.
 	OnSynced func(l *commitlog.Log, end int64)
-	// OnCorruption is called, without locks, when the scrubber, compaction or a read finds damage. It is called once per log
-	// until that is emptied or reopened. A leader then resigns and a follower rebuilds. With nil the damage is only logged.
+	// OnCorruption is called, without locks, when the scrubber, compaction or a read finds
+	// corruption. It is called once per log, until the log is emptied or reopened. A leader then
+	// resigns, and a follower rebuilds its log. If it is nil, the corruption is only logged.
 	OnCorruption func(l *commitlog.Log, d commitlog.Corruption)
 	// OnVerified is called by the scrubber, without locks, with each intact range of an uncompacted log, for comparison with
 	// other replicas. The scrubber waits for it.
@@ -85,8 +91,8 @@ type DirsOptions struct {
 
 // DirsLimits are the options that may be changed while the directories are in use; see Dirs.SetLimits.
 type DirsLimits struct {
-	FlushInterval   time.Duration // karst.flush.interval.ms: how old an unsynced byte may get; 0 leaves it to the system
-	StallTimeout    time.Duration // karst.disk.stall.ms: a write or sync that takes longer stalls the directory; 0 never
+	FlushInterval   time.Duration // karst.flush.interval.ms: maximum age of unsynced data; 0 leaves it to the kernel
+	StallTimeout    time.Duration // karst.disk.stall.ms: a write or sync that takes longer stalls the directory; 0 disables
 	Reserve         DiskReserve   // karst.disk.reserve
 	Cordoned        []string      // cordoned.log.dirs: paths that get no new logs
 	PageCacheWindow int64         // karst.page.cache.window.bytes; 0 leaves the page cache to the kernel

@@ -18,12 +18,13 @@ const (
 	minWindowShare = 4 << 20 // bytes of newest records that every log keeps in the page cache
 )
 
-// pageCacheLimiter limits how much of the page cache the records of the last minute take, to
-// DirsLimits.PageCacheWindow bytes. It evicts the pages beyond that limit, and appends then reuse them.
-// Fresh pages would cost more: the kernel must reclaim them, or a hypervisor must supply them.
+// pageCacheLimiter limits the page cache that the records of the last minute use to
+// DirsLimits.PageCacheWindow bytes. It evicts the pages beyond that limit, and appends then reuse
+// them. Fresh pages would cost more: the kernel must reclaim them, or a hypervisor must supply
+// them.
 //
-// The logs that have written most are trimmed first, so a slow log keeps all its pages. A round of
-// trimming starts after a certain number of appended bytes, so an idle broker runs none.
+// The logs that have written the most are trimmed first, so a slow log keeps all its pages. A round
+// of trimming starts after a certain number of appended bytes, so an idle broker runs none.
 type pageCacheLimiter struct {
 	*env
 	wake    chan struct{}

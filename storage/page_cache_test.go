@@ -73,7 +73,7 @@ func TestFastestLogIsEvictedFromThePageCacheFirst(t *testing.T) {
 	})
 }
 
-// With two, it would get only half of the pages.
+// With two windows, the log would get only half of its share of the page cache.
 func TestMovedLogHasOnePageCacheWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1, "/a", "/b")

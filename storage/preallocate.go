@@ -18,23 +18,23 @@ const (
 	busyRate         = 128 << 10              // bytes per second from which a log gets preallocated space
 	secondsAhead     = 4                      // space is reserved for this many seconds of writes
 	idleAfter        = 3 * time.Second        // time below busyRate after which the space is released
-	// releaseAfter is the idle time after which a log's preallocated space is released, even if the
+	// releaseAfter is the idle time after which a log's preallocated space is released even if the
 	// disk is busy with syncs.
 	releaseAfter = time.Minute
-	quietBytes   = 2 << 20 // a disk counts as quiet while its running syncs cover fewer bytes
+	quietBytes   = 2 << 20 // a disk counts as quiet while its running syncs cover fewer bytes than this
 	// If fewer than minFreeBudget bytes are left above the disk's reserve, all preallocated space is
 	// released. Preallocating needs twice as many free bytes.
 	minFreeBudget = 512 << 20
 )
 
-// preallocator gives the busy logs of one directory disk space ahead of their appends, and takes it
-// back when they go idle. A sync then need not allocate blocks, which would stop the appends to
-// that file meanwhile. Preallocating whole segments instead would fill the disk when there are many
-// partitions, so each log gets a few seconds' worth at its measured write rate.
+// preallocator reserves disk space ahead of the appends of the busy logs in one directory, and
+// releases it when they become idle. A sync then need not allocate blocks, which would block
+// appends to that file. Preallocating whole segments would fill the disk when there are many
+// partitions, so each log gets a few seconds' worth of space at its measured write rate.
 //
-// It reserves and releases space between syncs, if it can: the kernel blocks writes to the file
-// during either, and would queue the reads that it needs for them behind the sync. Only logs that
-// have grown lately are watched, so idle logs cost nothing.
+// If possible, space is reserved and released between syncs. The kernel blocks writes to the file
+// during both operations, and the disk reads that they need would be queued behind the sync. Only
+// logs that have grown recently are watched, so idle logs cost nothing.
 type preallocator struct {
 	*env
 	dir     *directory
@@ -52,7 +52,7 @@ type writeRate struct {
 	at, busyAt time.Time
 	perSecond  float64
 	syncs      int32   // the syncs of the log's segments in this run, as of the last update
-	syncRate   float64 // of those syncs, per second
+	syncRate   float64 // segment syncs per second
 	hasSpace   bool    // the log may have preallocated space
 }
 

@@ -23,8 +23,9 @@ func (r *testHost) logOfSize(d *Dirs, tp files.TopicPartition, segmentBytes int3
 	return l
 }
 
-// Every sync hangs for a second, and so does all that frees disk blocks. Virtual time passes only while all
-// goroutines wait, so an append that takes none has waited for nothing. One that waits for a lock hangs the test.
+// Every sync hangs for a second, as does every operation that frees disk blocks. Virtual time
+// advances only while all goroutines are blocked, so an append that takes no time has not waited.
+// An append that waits for a lock hangs the test.
 func TestNoAppendOrReadWaitsForASync(t *testing.T) {
 	slow := []vfs.Kind{vfs.Sync, vfs.SyncDir, vfs.SyncDisk, vfs.Truncate, vfs.Remove, vfs.Rename}
 	for _, manyLogs := range []int{2, 200} {
@@ -141,7 +142,7 @@ func TestNoSpaceIsReservedDuringALargeSync(t *testing.T) {
 			}
 			whole := op.Len == 0 || int64(op.Len)+100_000 > l.Size() // not one of the steps before the sync
 			if op.Kind == vfs.Sync && whole && op.Path == files.SegmentPath(l.Dir(), 0, files.SuffixLog) {
-				time.Sleep(time.Millisecond) // a review of the same instant may finish
+				time.Sleep(time.Millisecond) // lets a preallocator run at the same instant finish
 				syncing.Store(true)
 				time.Sleep(470 * time.Millisecond)
 				syncing.Store(false)

@@ -26,12 +26,13 @@ import (
 // its own, which is loaded in the background. This package does not interpret the files that its
 // caller stores in the log's directory.
 
-// suffixRetained stands for files.RetainedName among the suffixes of a removal.
+// suffixRetained is a pseudo-suffix that makes a removal name the directory with
+// files.RetainedName.
 const suffixRetained = "retained"
 
 // RetainedLog is the log of a deleted topic's partition. It has no open files.
 type RetainedLog struct {
-	files.TopicPartition // a very long topic name is cut short
+	files.TopicPartition // a very long topic name is truncated
 	TopicID              uuid.UUID
 	Bytes                int64
 
@@ -47,8 +48,8 @@ type RetainedLog struct {
 
 // retainedList holds the retained logs of one log directory.
 type retainedList struct {
-	found     []string      // the paths that the startup has left to runRetained
-	loaded    chan struct{} // closed when those are in the list
+	found     []string      // paths that startup found, for runRetained to load
+	loaded    chan struct{} // closed when those paths have been loaded
 	wake      chan struct{} // wakes runRetained
 	bytes     atomic.Int64
 	mustEvict atomic.Bool // a write has failed although the disk reports free space, as under a quota
@@ -103,8 +104,9 @@ func (l *retainedList) topics() [][]*RetainedLog {
 	return slices.Collect(maps.Values(l.mu.byTopic))
 }
 
-// DeleteAndRetain is Delete, but it keeps the log for DeleteGrace, with one more file. After an error the
-// log may still be in service, and the caller deletes it.
+// DeleteAndRetain is like Delete, but keeps the log for DeleteGrace, and adds a file with the given
+// name and content to its directory. After an error the log may still be in service, and the caller
+// must delete it.
 func (d *Dirs) DeleteAndRetain(tp files.TopicPartition, name string, content []byte) error {
 	s, err := d.table.acquire(tp)
 	if err != nil {
@@ -153,8 +155,8 @@ func (r *RetainedLog) DeletedAt() time.Time {
 	return r.dir.o.Wall()
 }
 
-// ExpiresIn returns the time until the log expires. As for other stray logs, time in which the cluster
-// was off does not count.
+// ExpiresIn returns the time until the log expires. As for other stray logs, cluster downtime does
+// not count.
 func (r *RetainedLog) ExpiresIn(grace time.Duration) time.Duration {
 	if r.deletedMillis.Load() == 0 || grace == 0 {
 		return grace
@@ -207,8 +209,8 @@ func (d *Dirs) DeleteRetained(ctx context.Context, topic uuid.UUID, reason strin
 	return errors.Join(errs...)
 }
 
-// PurgeTopics removes all that the directories still have of deleted topics: retained logs, other stray
-// logs, logs that wait to be unlinked, and records in the journal.
+// PurgeTopics removes all remaining data of deleted topics from the directories: retained logs,
+// other stray logs, logs that are waiting to be unlinked, and records in the journal.
 func (d *Dirs) PurgeTopics(ctx context.Context, topics []uuid.UUID) error {
 	const reason = "the topic was purged"
 	var errs []error
@@ -238,7 +240,7 @@ func (dir *directory) deleteRetained(logs []*RetainedLog, reason string) (err er
 	var deleted []deletedDir
 	var bytes int64
 	for _, r := range logs {
-		r.removed.Store(true) // this ends a verification, which holds the lock
+		r.removed.Store(true) // interrupts a running Verify, which holds the lock
 		deleted, bytes = append(deleted, deletedDir{unlistedAt: r.unlistedAt}), bytes+r.Bytes
 	}
 	_ = dir.checkpoints.beforeUnlink(deleted) // as in runDeletions

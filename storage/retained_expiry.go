@@ -49,7 +49,7 @@ func (dir *directory) loadRetained(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		m, _ := files.ReadPartitionMetadata(dir.fs, path) // without its id, the log only expires
+		m, _ := files.ReadPartitionMetadata(dir.fs, path) // without its topic id, the log can expire but cannot be restored
 		dir.retained.add(dir.newRetainedLog(path, m.TopicID, 0), false)
 	}
 	dir.retained.found = nil
@@ -88,7 +88,7 @@ func (dir *directory) syncRetained() {
 	}
 }
 
-// unpinned returns the logs that no restore reads, and that no operator has marked to be kept.
+// unpinned returns the logs that no restore is reading and that have no keep file.
 func (dir *directory) unpinned(logs []*RetainedLog) []*RetainedLog {
 	return slices.DeleteFunc(slices.Clone(logs), func(r *RetainedLog) bool {
 		return dir.o.Pinned(r.TopicID, r.Partition) || dir.hasKeepFile(r.path)
@@ -152,9 +152,10 @@ func (dir *directory) removeRetained(logs []*RetainedLog, reason string) bool {
 	return err == nil
 }
 
-// isFilling reports whether retained logs must be evicted from a disk. That begins at 80 % of its
-// size, well before monitoring warns. Up to 1 % of the disk stays until the disk is tight, so that a
-// laptop whose disk is always well filled can still restore its topics.
+// isFilling reports whether retained logs must be evicted from a disk. Eviction begins at 80 % disk
+// usage, well before monitoring warns. Retained logs of up to 1 % of the disk's size are kept until
+// the disk is nearly full, so that a laptop whose disk usage is always high can still restore its
+// topics.
 func (dir *directory) isFilling(total, free int64) bool {
 	retained := dir.retained.bytes.Load()
 	if retained == 0 || total == 0 {
@@ -165,8 +166,8 @@ func (dir *directory) isFilling(total, free int64) bool {
 	return space.NearlyFull() || free < total/5 && retained > total/100
 }
 
-// wakeIfNearlyFull evicts logs without waiting for the next measurement, which a fast producer on a small
-// disk would outrun.
+// wakeIfNearlyFull triggers the eviction of retained logs without waiting for the next measurement
+// of the free space, which could come too late for a fast producer on a small disk.
 func (l *retainedList) wakeIfNearlyFull(space *commitlog.DiskSpace) {
 	if l.bytes.Load() > 0 && space.NearlyFull() {
 		timeutil.Wake(l.wake)

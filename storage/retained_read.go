@@ -14,7 +14,7 @@ import (
 // ErrNotRetained means that a retained log has expired, or was evicted or purged.
 var ErrNotRetained = errors.New("the log is no longer retained")
 
-// interruptibleFS ends a long recovery, at the next file that it opens.
+// interruptibleFS aborts a long recovery when it opens its next file.
 type interruptibleFS struct {
 	vfs.FS
 	check func() error
@@ -67,8 +67,8 @@ func (r *RetainedLog) Verify(ctx context.Context, start int64) (_ commitlog.Shut
 	return *r.verified, localStart, nil
 }
 
-// Read returns whole batches from an offset on, of about maxBytes, or none at the offset before.
-// Verify must have succeeded.
+// Read returns about maxBytes of whole batches, starting at the offset from and ending below the
+// offset before. It returns nothing if from has reached before. Verify must have succeeded.
 func (r *RetainedLog) Read(ctx context.Context, from, before int64, maxBytes int) (batches []byte, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -16,10 +16,10 @@ import (
 // unlinkInterval is how often deleted segments are checked for the end of their delay, while there are any.
 const unlinkInterval = time.Second
 
-// retentionRetry is the pause after a failure of retention.
+// retentionRetry is the delay before retention is retried after a failure.
 const retentionRetry = 30 * time.Second
 
-// logQueue holds the logs of a directory that need some work at once.
+// logQueue holds the logs of a directory that need some work without delay.
 type logQueue struct {
 	logs sync.Map // keys are *Log
 	wake chan struct{}
@@ -38,16 +38,18 @@ func (q *logQueue) take() (logs []*commitlog.Log) {
 	return logs
 }
 
-// runRetention applies retention to all logs of a directory once per RetentionInterval, the first
-// time soon after the start. A log that was trimmed gets it at once. It also unlinks deleted
-// segments when their delay is over. If either fails for a log, it is retried after retentionRetry.
+// runRetention applies retention to all logs of a directory once per RetentionInterval, beginning
+// soon after startup. It applies retention to a trimmed log immediately. It also unlinks deleted
+// segments when their delay is over. If either step fails for a log, it is retried after
+// retentionRetry.
 //
-// While the disk is hurried (commitlog.DiskSpace.RunningOut), retention and compaction do not wait for their
-// intervals. A disk can stay full for weeks, so those rounds take only a small share of the time.
+// While the disk is running out of space (commitlog.DiskSpace.RunningOut), retention and compaction do not
+// wait for their intervals. A disk can stay full for weeks, so these early rounds are limited to a
+// small share of the time.
 func (dir *directory) runRetention(ctx context.Context) {
 	round := time.After(min(30*time.Second, dir.o.RetentionInterval))
 	var unlink, retry <-chan time.Time
-	var earlyRoundBackoff backoff        // after a round for a hurried disk
+	var earlyRoundBackoff backoff        // delay after a round that was triggered by low disk space
 	waiting := map[*commitlog.Log]bool{} // logs with files to unlink
 	failed := map[*commitlog.Log]bool{}
 	finished := func(l *commitlog.Log, err error) {
@@ -113,10 +115,11 @@ func (dir *directory) runRetention(ctx context.Context) {
 	}
 }
 
-// backoff is a pause in background work, which can end sooner while producers wait for space.
+// backoff is a delay of background work, which can end sooner while producers are waiting for disk
+// space.
 type backoff struct{ until, untilIfFull time.Time }
 
-// backoffAfter returns the pause after work that a hurried disk has caused.
+// backoffAfter returns the delay that follows work which was triggered by low disk space.
 func backoffAfter(began, ended time.Time) backoff {
 	const least = time.Second / 2
 	took := ended.Sub(began)

@@ -39,8 +39,9 @@ func (d *Dirs) runDirectory(ctx context.Context, dir *directory) {
 	dir.awaitUnlessStalled(ended)
 }
 
-// Close shuts down cleanly, after Run has returned. It syncs and closes all logs, then writes the checkpoints and the
-// clean shutdown markers. A directory in which a step fails gets no marker and is recovered at the next start.
+// Close performs a clean shutdown, and must be called after Run has returned. It syncs and closes
+// all logs, and then writes the checkpoints and the clean shutdown markers. A directory in which a
+// step fails gets no marker, and is recovered at the next startup.
 func (d *Dirs) Close() error {
 	d.table.mu.Lock()
 	if d.table.mu.closed {
@@ -59,7 +60,7 @@ func (d *Dirs) Close() error {
 	return errors.Join(errs...)
 }
 
-// closeWithTimeout closes the directory and its logs, but gives up if the disk hangs.
+// closeWithTimeout closes the directory and its logs, but times out if the disk hangs.
 func (dir *directory) closeWithTimeout() error {
 	if stall := dir.watch.stalled.Load(); stall != nil && dir.watch.oldestOpAge() > stall.After {
 		dir.watch.fail(stall)
@@ -102,7 +103,7 @@ func (dir *directory) close() error {
 	clean := make(map[files.TopicPartition]dirstate.ClosedLog, len(slots))
 	for i, s := range slots {
 		switch {
-		case logs[i] != nil && logs[i].FilesMissing(): // the next start compares it with the checkpoints
+		case logs[i] != nil && logs[i].FilesMissing(): // the next startup compares the log with the checkpoints
 		case logs[i] != nil:
 			clean[s.tp] = dirstate.ClosedLog{ID: s.id, Ends: logs[i].ShutdownState()}
 		case s.hint.Clean && s.hint.Ends != nil:

@@ -74,7 +74,7 @@ func TestFlusherBoundsTheAgeOfUnsyncedBytes(t *testing.T) {
 	})
 }
 
-// Many requests while a sync runs share the next one, and none is forgotten.
+// Requests that arrive during a sync share the next sync, and none is lost.
 func TestConcurrentSyncRequestsShareOneSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
@@ -107,7 +107,7 @@ func TestConcurrentSyncRequestsShareOneSync(t *testing.T) {
 	})
 }
 
-// A sync that hangs in one partition does not keep others from theirs, and no append waits.
+// A sync that hangs in one partition does not delay the syncs of other partitions, or any append.
 func TestSlowSyncOfOnePartitionDelaysNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
@@ -162,7 +162,7 @@ func TestFailedSyncTakesOnlyItsDirectoryOffline(t *testing.T) {
 		if d := cmp.Diff([]string{"/a[orders-0] true"}, reported); d != "" {
 			t.Error(d)
 		}
-		r.f.ClearFaults() // the next sync would succeed, and lie
+		r.f.ClearFaults() // the next sync would falsely succeed
 		r.f.Record(vfs.MutatingKinds()...)
 		var offline *files.OfflineError
 		if err := fill(l, 1); !errors.As(err, &offline) {
@@ -189,7 +189,8 @@ func TestFailedSyncTakesOnlyItsDirectoryOffline(t *testing.T) {
 		if err := d.Describe()[0].Err; !errors.Is(err, syscall.EIO) || len(d.Offline()) != 1 {
 			t.Errorf("described as %v, offline %v", err, d.Offline())
 		}
-		r.log(d, files.TopicPartition{Topic: "more", Partition: 0}, 3) // goes to the other one: what the failed one holds is known
+		// goes to the other directory, because the contents of the failed one are known
+		r.log(d, files.TopicPartition{Topic: "more", Partition: 0}, 3)
 		stop()
 		r.close(d)
 		if state, err := dirstate.Read(r.disk, "/a"); err != nil || state.Shutdown.Clean {
@@ -203,7 +204,8 @@ func TestFailedSyncTakesOnlyItsDirectoryOffline(t *testing.T) {
 	})
 }
 
-// An I/O error of any kind of operation is enough, also one that the log would have survived.
+// An I/O error in any kind of operation takes the directory offline, even one that the log would
+// have survived.
 func TestWriteErrorTakesTheDirectoryOffline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
@@ -278,7 +280,7 @@ func TestFullDiskRejectsAppendsUntilSpaceIsFreed(t *testing.T) {
 		stop := r.run(d)
 		var full *files.FullError
 		var err error
-		for err == nil { // faster than anybody looks at the disk
+		for err == nil { // fills the disk between two measurements of the free space
 			_, err = l.Append(fixture.Spec{Size: 1000}.Build(), nowIn(0))
 		}
 		if !errors.As(err, &full) || full.Err != nil {
@@ -317,7 +319,7 @@ func TestFullDiskRejectsAppendsUntilSpaceIsFreed(t *testing.T) {
 	})
 }
 
-// A disk that is full in spite of the reserve refuses, too, and nothing goes offline.
+// A disk that fills up despite the reserve also rejects appends, and does not go offline.
 func TestDiskFilledByOtherProgramsRejectsAppends(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
@@ -379,7 +381,8 @@ func TestCheckpointsAreWrittenWhenTheyChanged(t *testing.T) {
 	})
 }
 
-// The recovery point on disk is lowered before a log is cut, and a log that is cut is not checkpointed above the cut.
+// The checkpointed recovery point is lowered before a log is truncated, and no higher value is
+// written during the truncation.
 func TestCheckpointedRecoveryPointNeverExceedsATruncation(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
@@ -403,7 +406,7 @@ func TestCheckpointedRecoveryPointNeverExceedsATruncation(t *testing.T) {
 		t.Errorf("on record: %d", on())
 	}
 	resume := r.pauseTruncation(d, l, 10)
-	if err := dir.checkpoints.writeLocked(dirstate.RecoveryPoint, false); err != nil || on() != 10 { // the log's own point is still 20
+	if err := dir.checkpoints.writeLocked(dirstate.RecoveryPoint, false); err != nil || on() != 10 { // the log's own recovery point is still 20
 		t.Errorf("on record, written while the cut is under way: %d, %v", on(), err)
 	}
 	resume()
@@ -524,7 +527,8 @@ func TestMetricsReportDiskActivity(t *testing.T) {
 	r.close(d)
 }
 
-// After many synced bytes the recovery points are written at once, so that a start after a crash need not read them again.
+// After many bytes have been synced, the recovery points are written immediately, so that crash
+// recovery need not read those bytes again.
 func TestRecoveryPointsAreWrittenEarlyAfterLargeSyncs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)

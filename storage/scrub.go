@@ -53,7 +53,8 @@ func (dir *directory) runScrubber(ctx context.Context) {
 	}
 }
 
-// ScrubSoon has a whole log verified in the background, without waiting for the next pass.
+// ScrubSoon schedules the verification of a whole log in the background, without waiting for the
+// next pass.
 func (d *Dirs) ScrubSoon(l *commitlog.Log) {
 	if s := d.table.slotOf(l); s != nil && d.o.Scrub.BytesPerSecond > 0 {
 		s.dir.scrubs.add(l)
@@ -68,13 +69,13 @@ func (dir *directory) scrubOnRequest(ctx context.Context, limiter *ratelimit.Lim
 		case <-dir.scrubs.wake:
 		}
 		for _, l := range dir.scrubs.take() {
-			_ = dir.scrubLog(ctx, l, limiter, true) // it is reported, and the next pass tries again
+			_ = dir.scrubLog(ctx, l, limiter, true) // scrubLog reports the error, and the next pass retries
 		}
 	}
 }
 
-// scrubLog scrubs one log, and returns an error if the log could not be read. Damage that it finds
-// goes to reportCorruption and is no error.
+// scrubLog scrubs one log, and returns an error if the log could not be read. Corruption is passed
+// to reportCorruption and is not returned as an error.
 func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, limiter *ratelimit.Limiter, active bool) error {
 	if ctx.Err() != nil || dir.offline() != nil {
 		return nil
@@ -100,7 +101,8 @@ func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, limiter *r
 	return err
 }
 
-// reportCorruption marks a log as damaged and calls OnCorruption, once.
+// reportCorruption flags a log as corrupt and calls OnCorruption, unless the log is flagged
+// already.
 func (e *env) reportCorruption(l *commitlog.Log, corruption commitlog.Corruption) {
 	if !l.MarkCorrupt(corruption) {
 		return

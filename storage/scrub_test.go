@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// A bit that flips in a closed segment is found within one round, and told once; what is read goes on being read.
+// A bit flip in a closed segment is found within one pass and reported once. Reads continue to
+// work.
 func TestScrubberFindsAFlippedBit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
@@ -60,7 +61,8 @@ func TestScrubberFindsAFlippedBit(t *testing.T) {
 	})
 }
 
-// When others fill the disk, the room that was kept goes to the checkpoints; once there is space again it is kept anew.
+// When other programs fill the disk, the ballast file is deleted so that checkpoints can be
+// written. It is recreated once there is free space again.
 func TestDeletingTheBallastFreesSpaceForCheckpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1 << 20
@@ -108,7 +110,8 @@ func TestDeletingTheBallastFreesSpaceForCheckpoints(t *testing.T) {
 	})
 }
 
-// A broker that a full disk has stopped, however, comes up on it: what is there is read, and once there is room all goes on.
+// A broker can start on a full disk, however it was stopped. Existing records can be read, and
+// writes resume once space is freed.
 func TestStartupSucceedsOnAFullDisk(t *testing.T) {
 	for _, kill := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -174,7 +177,7 @@ func TestCordonedDirectoriesGetNoNewLogs(t *testing.T) {
 	r.close(d)
 }
 
-// The scrubber hands on what is sound, each range once, of logs that are not compacted.
+// The scrubber reports each intact range of an uncompacted log exactly once.
 func TestScrubberReportsChecksumsOfIntactRanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)

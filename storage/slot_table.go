@@ -22,20 +22,20 @@ type slot struct {
 	tp         files.TopicPartition
 	dir        *directory     // guarded by slotTable.mu until set
 	id         uuid.UUID      // guarded by slotTable.mu; zero when unknown
-	hint       dirstate.Hints // what is recorded about the log; used only while the slot is acquired
-	duplicates []*slot        // the same partition in other directories, found at start
+	hint       dirstate.Hints // the stored state of the log; used only while the slot is acquired
+	duplicates []*slot        // the same partition in other directories, found at startup
 
 	busy       chan struct{}  // guarded by slotTable.mu; not nil while the slot is acquired
 	log        *commitlog.Log // guarded by slotTable.mu
 	superseded bool           // guarded by slotTable.mu; another slot has replaced this one
 
-	pendingSuffix string // set while a Delete or Stray waits for a disk stall to end; used only while the slot is acquired
-	// rebuildIndex is the metadata index that Replace was given, or 0 for any other removal. It is used
-	// only while the slot is acquired.
+	pendingSuffix string // set while a removal waits for a disk stall to end; used only while the slot is acquired
+	// rebuildIndex is the metadata index that was passed to QuarantineForRebuild, or 0 for any
+	// other removal. It is used only while the slot is acquired.
 	rebuildIndex  uint64
-	lastWatermark int64 // of a log that is being set aside
+	lastWatermark int64 // the high watermark when the log was taken out of service
 
-	unlisted atomic.Bool // the log is about to be set aside, so the manifest leaves it out
+	unlisted atomic.Bool // the log is about to be quarantined, so the manifest omits it
 
 	syncing              syncState
 	dirty                dirtyMark
@@ -83,12 +83,12 @@ func (t *slotTable) slotOf(l *commitlog.Log) *slot {
 	return nil
 }
 
-// slotOrder keeps the slots of a directory in order. Changes are merged in when the list is next
-// wanted, so that creating or deleting a log neither visits nor sorts the others.
+// slotOrder keeps the slots of a directory sorted. Changes are merged in when the list is next
+// read, so that creating or deleting a log neither visits nor sorts the others.
 type slotOrder struct {
 	sorted  []*slot // never changed in place
 	added   []*slot
-	removed bool // some slots have left
+	removed bool // some slots have been superseded
 }
 
 func (o *slotOrder) outdated() bool { return o.removed || len(o.added) > 0 }
@@ -111,7 +111,7 @@ func (t *slotTable) addLocked(s *slot) {
 	s.dir.slots.added = append(s.dir.slots.added, s)
 }
 
-// removeLocked takes s out of its directory for good.
+// removeLocked permanently removes s from its directory.
 func (s *slot) removeLocked() {
 	s.log, s.superseded = nil, true
 	s.dir.count--
@@ -211,7 +211,8 @@ func (t *slotTable) assign(s *slot, dir *directory, id uuid.UUID) {
 	s.id = id
 }
 
-// endCreation ends what Dirs.chooseDir has begun: s becomes a slot of dir if it was created there.
+// endCreation completes the creation that Dirs.chooseDir began. If the log was created, s becomes a
+// slot of dir.
 func (t *slotTable) endCreation(s *slot, dir *directory, id uuid.UUID, created bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// A day passes in which logs with every policy are written to all the time: once retention and compaction have caught up,
-// the disk holds no more than before, nothing is set aside, and no file is left behind.
+// Logs with every cleanup policy are written continuously for a day. Once retention and compaction
+// have caught up, disk usage stops growing, nothing is quarantined, and no file is left behind.
 func TestDiskUsageStaysStableForADay(t *testing.T) {
 	testkit.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -94,7 +94,8 @@ type use struct {
 	bytes int64
 }
 
-// diskUse is the size of each partition's directory, files that wait for being unlinked included.
+// diskUse returns the size of each partition's directory, including files that are waiting to be
+// unlinked.
 func (r *testHost) diskUse() (out []use) {
 	for _, name := range r.names("/d") {
 		es, err := r.disk.ReadDir("/d/" + name)

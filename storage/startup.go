@@ -18,8 +18,8 @@ import (
 // startup locks, identifies and scans the directories for OpenDirs. Nothing else runs yet, so it needs no mutex.
 type startup struct {
 	*env
-	// unaccounted has the partitions that a checkpoint lists but that have no directory. No manifest
-	// says whether they were deleted.
+	// unaccounted holds the partitions that a checkpoint lists but that have no directory, if there
+	// is no manifest to show whether they were deleted.
 	unaccounted  map[files.TopicPartition]bool
 	placeholders map[string]LossReport // see findEmptyPlaceholders
 }
@@ -82,7 +82,8 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 		tp, kind := files.ParseDirName(e.Name())
 		switch kind {
 		case files.SuffixDelete, files.SuffixFuture:
-			// An unfinished move's copy can go, because its original is in another directory.
+			// The copy of an unfinished move can be deleted, because its original is in another
+			// directory.
 			dir.deletions.add(deletedDir{path: path, due: st.o.Mono()})
 		case files.SuffixStray:
 			if files.IsRetained(e.Name()) {
@@ -158,7 +159,7 @@ func (st *startup) addFoundPartition(s *slot, last *dirstate.State) {
 	st.table.addLocked(s)
 }
 
-// longerThan reports whether the log of s is longer than that of other, judging by file names and
+// longerThan reports whether the log of s is longer than that of other, based on file names and
 // sizes.
 func (s *slot) longerThan(other *slot) bool {
 	base, size := s.lastSegment()
@@ -183,7 +184,8 @@ func (s *slot) lastSegment() (base, size int64) {
 	return base, size
 }
 
-// topicIDOf reads a partition's topic id; zero if it is missing or damaged.
+// topicIDOf reads a partition's topic id. It returns zero if partition.metadata is missing or
+// corrupt.
 func (dir *directory) topicIDOf(tp files.TopicPartition) (uuid.UUID, error) {
 	m, err := files.ReadPartitionMetadata(dir.fs, filepath.Join(dir.path, tp.String()))
 	var corrupt *files.CorruptError

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/storage/journal"
 )
 
-// recoverWrites deals with the writes that the last run has left unfinished: its journal, and its
-// failed write-backs. It returns the state of the directory after that. It goes around the
+// recoverWrites handles the writes that the last run left unfinished: it replays the journal and
+// clears old write-back errors. It returns the resulting state of the directory. It bypasses the
 // diskWatch, because it expects I/O errors that do not mean that the disk is failing now.
 func (dir *directory) recoverWrites(last *dirstate.State) (*dirstate.State, error) {
 	if !journal.Exists(last.Entries) {

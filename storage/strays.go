@@ -20,27 +20,27 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// A stray is a log that was set aside instead of being deleted, because it may be the last copy of
-// its records, for example because the cluster does not know its partition. Its
+// A stray log is a log that was quarantined instead of being deleted, because it may be the last
+// copy of its records. That happens, for example, if the cluster does not know its partition. Its
 // directory is renamed with the suffix -stray, as in Kafka, and is deleted after StrayTTL. This
-// package cannot tell whether the records exist elsewhere. So it lists the strays for its caller,
-// and deletes one early only when it is told to.
+// package cannot determine whether the records exist elsewhere. It therefore lists the stray logs
+// for its caller, and deletes one early only on request.
 
-// strayFile records when a stray log was set aside, in ms, so that restarts do not delay its
+// strayFile records when a stray log was quarantined, in ms, so that restarts do not delay its
 // expiry.
 const strayFile = "karst.stray"
 
-// StrayLog is a log that was set aside in place of being deleted.
+// StrayLog is a log that was quarantined instead of being deleted.
 type StrayLog struct {
-	files.TopicPartition           // a very long topic name is cut short
+	files.TopicPartition           // a very long topic name is truncated
 	TopicID              uuid.UUID // zero if it is not known
 	Path                 string
 	Bytes                int64
-	ExpiresIn            time.Duration // until it expires
+	ExpiresIn            time.Duration // time until the log expires
 	HasKeepFile          bool          // the directory holds dirstate.KeepFile, so the log does not expire
 	ActiveThisRun        bool          // the log was in service, or had its partition's name, earlier in this run
-	HighWatermark        int64         // of a ActiveThisRun one
-	RebuildIndex         uint64        // the index that Replace was given, or 0; such a log does not expire
+	HighWatermark        int64         // valid only with ActiveThisRun
+	RebuildIndex         uint64        // the index passed to QuarantineForRebuild, or 0; a pre-rebuild log does not expire
 
 	quarantinedAt time.Time // see quarantineTime
 }
@@ -138,9 +138,10 @@ func (dir *directory) sizeOf(path string) (bytes int64) {
 	return bytes
 }
 
-// quarantineTime returns when a stray was set aside, according to its strayFile. If that file
-// is missing, or its time lies in the future, it writes the present time. It returns zero for a
-// kept or replaced log, and while the clock is in doubt, as it is early in a start.
+// quarantineTime returns when a stray log was quarantined, according to its strayFile. If that file
+// is missing, or its time is in the future, it stores the current time. It returns zero for a log
+// with a keep file and for a pre-rebuild log. It also returns zero instead of storing a time while
+// the clock is not trusted, as is the case early in startup.
 func (dir *directory) quarantineTime(s StrayLog) time.Time {
 	now, note := dir.o.Wall(), filepath.Join(s.Path, strayFile)
 	if s.RebuildIndex > 0 || dir.hasKeepFile(s.Path) {
@@ -159,8 +160,8 @@ func (dir *directory) quarantineTime(s StrayLog) time.Time {
 	return now
 }
 
-// timeLeft returns the time until a stray expires. It waits for a person, so time in which the
-// cluster was off does not count.
+// timeLeft returns the time until a stray log expires. The log is kept to give an operator time to
+// act, so cluster downtime does not count.
 func (dir *directory) timeLeft(s StrayLog) time.Duration {
 	if s.quarantinedAt.IsZero() {
 		return dir.o.StrayTTL
@@ -186,7 +187,7 @@ func (dir *directory) expireStrays(ctx context.Context) time.Duration {
 			dir.strays.update(s.Path, func(listed *StrayLog) { listed.quarantinedAt = s.quarantinedAt })
 		}
 		if left := dir.timeLeft(s); left > 0 {
-			wait = min(wait, max(left, time.Second), time.Minute) // the clock may stand still, or catch up
+			wait = min(wait, max(left, time.Second), time.Minute) // the clock may stall, or catch up
 		} else if ctx.Err() == nil && !dir.hasKeepFile(s.Path) {
 			if err := dir.deleteStray(s, "set aside "+dir.o.StrayTTL.String()+" ago"); err != nil {
 				dir.reportUnlink(s.Path, err)
@@ -204,7 +205,7 @@ func (dir *directory) deleteStray(s StrayLog, reason string) error {
 	}
 	dir.removeStrayFromList(s)
 	dir.o.Logger.Info("log deleted", "dir", s.Path, "bytes", s.Bytes, "reason", reason)
-	return nil // no sync: if a power cut brings the stray back, it is only listed again
+	return nil // no sync: if a power loss restores the stray log, it is just listed again
 }
 
 // removeStrayFromList drops a stray that is no longer on the disk from the list, and clears any reported
@@ -214,8 +215,8 @@ func (dir *directory) removeStrayFromList(s StrayLog) {
 	dir.reportUnlink(s.Path, nil)
 }
 
-// Strays lists the strays in the directories that are neither offline nor stalled. It reads the
-// disk, and forgets the strays that somebody else has removed.
+// Strays lists the stray logs in the directories that are neither offline nor stalled. It reads the
+// disk, and drops the entries of stray logs that were deleted externally.
 func (d *Dirs) Strays() (all []StrayLog) {
 	for _, dir := range d.dirs {
 		if dir.offline() != nil || dir.watch.stalled.Load() != nil {
@@ -247,13 +248,14 @@ func (d *Dirs) StrayEnd(s StrayLog) (commitlog.EpochEnd, error) {
 	return commitlog.ReadEndOffline(d.o.FS, s.Path)
 }
 
-// StrayCommittedEnd is StrayEnd for the records below a stray's high watermark. last is its StrayEnd.
-// The result is false if there are none, or if their leader epoch is unknown.
+// StrayCommittedEnd is like StrayEnd, but considers only the records below the stray log's high
+// watermark. last is the result of StrayEnd. It returns false if there are no such records, or if
+// their leader epoch is unknown.
 func (d *Dirs) StrayCommittedEnd(s StrayLog, last commitlog.EpochEnd) (commitlog.EpochEnd, bool) {
 	if s.HighWatermark >= last.End {
 		return last, true
 	}
-	starts, _ := files.ReadEpochFile(d.o.FS, filepath.Join(s.Path, files.EpochFile)) // none after an error
+	starts, _ := files.ReadEpochFile(d.o.FS, filepath.Join(s.Path, files.EpochFile)) // empty after an error
 	i := slices.IndexFunc(starts, func(e files.EpochStart) bool { return e.Start >= s.HighWatermark })
 	if i < 0 && len(starts) > 0 && starts[len(starts)-1].Epoch == last.Epoch { // the file is complete
 		i = len(starts)
@@ -264,8 +266,8 @@ func (d *Dirs) StrayCommittedEnd(s StrayLog, last commitlog.EpochEnd) (commitlog
 	return commitlog.EpochEnd{Epoch: starts[i-1].Epoch, End: s.HighWatermark}, true
 }
 
-// DeleteStray unlinks a stray that Strays has listed, and logs the reason. It refuses if
-// dirstate.KeepFile was added to the stray since it was listed.
+// DeleteStray unlinks a stray log that Strays has listed, and logs the reason. It fails if
+// dirstate.KeepFile has been added to the stray log since it was listed.
 func (d *Dirs) DeleteStray(s StrayLog, reason string) error {
 	dir, err := d.dirOfStray(s)
 	if err != nil {

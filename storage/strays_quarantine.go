@@ -14,10 +14,12 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// QuarantineTail copies a log's records from an offset on into a stray, durably, and returns its path.
-// The stray expires unless ProtectStrays follows. The log must not change meanwhile.
+// QuarantineTail durably copies a log's records from the given offset to the end into a stray log,
+// and returns the stray log's path. The stray log expires unless the caller then calls
+// ProtectStrays. The log must not change during the call.
 //
-// The copy is made under the name of an unfinished move, which the next start would delete.
+// The copy is written under the name of an unfinished move, so that the next startup deletes it if
+// it is incomplete.
 func (d *Dirs) QuarantineTail(ctx context.Context, l *commitlog.Log, from int64) (string, error) {
 	s := d.table.slotOf(l)
 	if s == nil {
@@ -64,8 +66,8 @@ func (s *slot) writeTail(ctx context.Context, l *commitlog.Log, from int64, to s
 	return x.WriteToDir(ctx, s.dir.fs, to)
 }
 
-// ProtectStrays keeps all strays of a partition until a person frees them. Once the partition has lost
-// records, any of them may be the last copy.
+// ProtectStrays keeps all stray logs of a partition until an operator deletes them. Once the
+// partition has lost records, any of its stray logs may be the last copy.
 func (d *Dirs) ProtectStrays(topic uuid.UUID, partition int32) (err error) {
 	for _, dir := range d.dirs {
 		for _, s := range dir.strays.of(topic, partition) {

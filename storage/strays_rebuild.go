@@ -13,16 +13,17 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// A follower that must copy its log again keeps the old log until the copy is in sync: if all other
-// replicas are lost meanwhile, the old log is all that is left. Such a replaced log is a stray with
-// one more file, which keeps it from expiring.
+// A follower that must rebuild its log keeps the old log until the new one is in sync, because the
+// old log is the last copy if all other replicas are lost in the meantime. Such a pre-rebuild log
+// is a stray log with one additional file, which prevents it from expiring.
 
-// preRebuildFile holds the partition's name and Stray.RebuildIndex.
+// preRebuildFile holds the partition's name and StrayLog.RebuildIndex.
 const preRebuildFile = "karst.replaced"
 
-// QuarantineForRebuild sets a partition's log aside as a replaced log. The next Open creates an empty one. The
-// unfinished copy of an earlier replaced log is deleted instead. index is the caller's position in
-// the metadata log.
+// QuarantineForRebuild turns a partition's log into a pre-rebuild log, so that the next Open
+// creates an empty one. If a pre-rebuild log already exists and the current log is only its
+// unfinished rebuild, the current log is deleted instead. index is the caller's position in the
+// metadata log.
 func (d *Dirs) QuarantineForRebuild(tp files.TopicPartition, index uint64) error {
 	again := d.hasStray(func(s StrayLog) bool { return s.RebuildIndex > 0 && s.TopicPartition == tp })
 	if log, open := d.Get(tp); again && open && log.Mark().Causes&incomplete.Rebuilding != 0 {
@@ -31,18 +32,18 @@ func (d *Dirs) QuarantineForRebuild(tp files.TopicPartition, index uint64) error
 	return d.removeAt(tp, files.SuffixStray, max(1, index))
 }
 
-// HasPreRebuildLogs reports whether some stray is a replaced log. It does not read the disk.
+// HasPreRebuildLogs reports whether any stray log is a pre-rebuild log. It does not read the disk.
 func (d *Dirs) HasPreRebuildLogs() bool {
 	return d.hasStray(func(s StrayLog) bool { return s.RebuildIndex > 0 })
 }
 
-// EndRebuild makes an ordinary stray of a replaced log. Its StrayTTL begins now.
+// EndRebuild turns a pre-rebuild log into an ordinary stray log, whose StrayTTL begins now.
 func (d *Dirs) EndRebuild(s StrayLog) error {
 	dir, err := d.dirOfStray(s)
 	if err != nil || s.RebuildIndex == 0 {
 		return err
 	}
-	// No sync: after a power cut, the caller finds a replaced log again.
+	// No sync is needed: after a power loss, the caller just finds a pre-rebuild log again.
 	if err := dir.fs.Remove(filepath.Join(s.Path, preRebuildFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -53,7 +54,8 @@ func (d *Dirs) EndRebuild(s StrayLog) error {
 	return nil
 }
 
-// writePreRebuildFile writes the preRebuildFile. If that fails, the next start finds an ordinary stray.
+// writePreRebuildFile writes preRebuildFile. If that fails, the next startup finds an ordinary
+// stray log.
 func (dir *directory) writePreRebuildFile(s StrayLog) {
 	note := fmt.Appendf(nil, "%s %d\n", s.TopicPartition, s.RebuildIndex)
 	if err := vfs.WriteAtomic(dir.fs, filepath.Join(s.Path, preRebuildFile), note); err != nil {
@@ -62,11 +64,11 @@ func (dir *directory) writePreRebuildFile(s StrayLog) {
 	}
 }
 
-// readPreRebuildFile completes a stray from its preRebuildFile, if it has one.
+// readPreRebuildFile fills in a stray log's fields from its preRebuildFile, if it has one.
 func (dir *directory) readPreRebuildFile(s *StrayLog) {
 	note, err := files.Read(dir.fs, filepath.Join(s.Path, preRebuildFile), files.MaxMetaBytes)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.RebuildIndex = math.MaxUint64 // no image is that new, so the log stays
+		s.RebuildIndex = math.MaxUint64 // no metadata image reaches this index, so the log is kept
 	}
 	var name string
 	var index uint64

@@ -13,7 +13,7 @@ func TestPreRebuildLogIsKeptUntilTheRebuildEnds(t *testing.T) {
 		r := newTestHost(t, 1)
 		r.o.StrayTTL = time.Hour
 		d := r.start()
-		for i, causes := range []incomplete.Causes{0, incomplete.Rebuilding, 0} { // the second log is an unfinished copy
+		for i, causes := range []incomplete.Causes{0, incomplete.Rebuilding, 0} { // the second log is an unfinished rebuild
 			l := r.log(d, orders, 1)
 			if l.End() != 0 {
 				t.Fatalf("the new log ends at %d", l.End())

@@ -8,17 +8,17 @@ import (
 )
 
 // syncScheduler decides when and how the logs of one directory are made durable. A sync is due when
-// a caller asks for it (RequestSync), or when the flusher finds that a log's oldest unsynced write
-// is half a flush interval old. It then takes one of two paths:
+// a caller requests it (RequestSync), or when the flusher finds that a log's oldest unsynced write
+// is half a flush interval old. The sync then takes one of two paths:
 //
 //   - The journal (sync_journal.go) makes the new bytes of all waiting logs durable with one write.
-//     That is the fastest path, but every byte is written again later, to its segment.
+//     This is the fastest path, but every byte is written a second time later, to its segment.
 //   - A sync of the log's segments (sync_segments.go) writes each byte once, but also commits the
 //     file system's own journal.
 //
-// Small syncs use the journal, and large ones the segments. That rule also adapts to the disk: when
-// it falls behind, more bytes gather for each sync, and they are then written only once. Whatever
-// the journal cannot take immediately goes to the segments too.
+// Small syncs use the journal, and large ones sync the segments. This rule also adapts to the disk:
+// when the disk falls behind, more bytes accumulate for each sync, and they are then written only
+// once. If the journal cannot accept a log immediately, its segments are synced instead.
 type syncScheduler struct {
 	*env
 	dir      *directory
@@ -28,9 +28,11 @@ type syncScheduler struct {
 }
 
 const (
-	// largeSyncBytes is the size above which a second copy costs a disk more than a segment's sync.
+	// largeSyncBytes is the size above which writing the data twice, through the journal, costs
+	// more than syncing the segment.
 	largeSyncBytes = 64 << 10
-	// catchUpBytes is how far a replica may copy ahead of its syncs while the disk is behind.
+	// catchUpBytes is how many unsynced bytes a replica that is catching up may accumulate while
+	// the disk's syncs are behind.
 	catchUpBytes = 8 << 20
 )
 
@@ -41,17 +43,18 @@ type syncState struct {
 
 	inJournalQueue bool // guarded by journalScheduler.mu
 
-	state        atomic.Int32 // the state of the sync of the segments
-	awaited      atomic.Bool  // a caller has asked for the next such sync
-	segmentSyncs atomic.Int32 // how many have run
+	state        atomic.Int32 // state of the segment sync: syncIdle, syncQueued, syncRunning or syncAgain
+	awaited      atomic.Bool  // a caller has requested the next segment sync
+	segmentSyncs atomic.Int32 // the number of segment syncs that have run
 }
 
-// unsyncedBytes returns the bytes that wait for the next sync of the slot's log.
+// unsyncedBytes returns the number of bytes that were written to the slot's log since its last sync
+// began.
 func (s *slot) unsyncedBytes() int64 {
 	return s.totalWritten.Load() - s.syncing.writtenAtLastSync.Load()
 }
 
-// recordSyncStart notes that a sync of all earlier appends begins.
+// recordSyncStart records that a sync of all earlier appends is beginning.
 func (s *slot) recordSyncStart() {
 	grown := s.totalWritten.Load()
 	if bytes := grown - s.syncing.writtenAtLastSync.Swap(grown); bytes > 0 {
@@ -69,8 +72,9 @@ func (d *Dirs) RequestSync(l *commitlog.Log) {
 	}
 }
 
-// requestSync goes by the average size, so that one larger append does not have to wait until all
-// that the journal holds of its log is written to the segment.
+// requestSync chooses between the journal and the segments based on the average sync size. A single
+// larger append then does not have to wait until all of the log's journaled records have been
+// written to the segment.
 func (s *slot) requestSync() {
 	if s.averageWith(s.unsyncedBytes()) > largeSyncBytes || !s.dir.journal.offer(true, s) {
 		s.dir.syncs.queueSegments(s, true)
@@ -85,7 +89,7 @@ func (sc *syncScheduler) flush(slots []*slot, many bool) {
 		switch l := sc.table.logOf(s); {
 		case l == nil:
 		case l.OldestUnsynced().IsZero() && l.SyncedEnd() == l.End():
-			sc.reportSync(l, nil) // somebody else may have completed a sync that had failed
+			sc.reportSync(l, nil) // another goroutine may have completed a sync that had failed
 		case s.unsyncedBytes() <= largeSyncBytes && (many || l.Config().Fsync):
 			small = append(small, s)
 		default:
@@ -98,8 +102,9 @@ func (sc *syncScheduler) flush(slots []*slot, many bool) {
 	sc.enqueue(slices.DeleteFunc(others, func(s *slot) bool { return !s.markSyncWanted() })...)
 }
 
-// ShouldThrottleCatchUp reports whether a replica that is catching up should pause, because it copies faster than
-// its disk syncs. A sync that ends the pause is then on its way.
+// ShouldThrottleCatchUp reports whether a replica that is catching up should stop fetching, because
+// it writes faster than its disk can sync. If so, it also schedules the sync that will let the
+// replica continue.
 func (d *Dirs) ShouldThrottleCatchUp(l *commitlog.Log) bool {
 	s := d.table.slotOf(l)
 	if s == nil || s.unsyncedBytes() < catchUpBytes || !s.dir.queue.SyncsBehind() {

@@ -22,8 +22,8 @@ type dirtyStack struct {
 	wake chan struct{}
 }
 
-// markDirty tells the flusher that the slot's log was written to. Only the first write after each
-// flush does more than one atomic load.
+// markDirty notifies the flusher that the slot's log has been written to. Only the first write
+// after each flush costs more than one atomic load.
 func (s *slot) markDirty() {
 	if s.dirty.on.Load() || s.dirty.on.Swap(true) {
 		return
@@ -63,12 +63,12 @@ func (sc *syncScheduler) runFlusher(ctx context.Context) {
 	}
 }
 
-// flushRecheck is how often the flusher looks again at a log whose sync is due later than that,
-// because the log's settings may change.
+// flushRecheck is the longest time before the flusher checks a dirty log again, because the log's
+// settings may change.
 const flushRecheck = 10 * time.Second
 
-// journalFlushLogs is the number of dirty logs from which the flusher uses the journal. Fewer are
-// cheap enough to sync in their segments, and nobody waits for that.
+// journalFlushLogs is the number of dirty logs at which the flusher starts to use the journal. With
+// fewer logs, syncing their segments is cheap enough, and no client waits for it.
 const journalFlushLogs = 50
 
 // flushDue queues the syncs that are due and returns the time until the next. If many logs are
@@ -104,7 +104,8 @@ func (sc *syncScheduler) flushDue(due *dueHeap, now time.Time) time.Duration {
 // never is a practically infinite duration.
 const never = 100 * 365 * 24 * time.Hour
 
-// fsyncFlushAfter is how long a log with karst.durability=fsync keeps a write that nobody waits for.
+// fsyncFlushAfter is how long a log with karst.durability=fsync may leave a write unsynced if
+// nobody waits for it.
 const fsyncFlushAfter = 100 * time.Millisecond
 
 // flushAfter returns how long after its first unsynced write a log is synced.
@@ -153,8 +154,8 @@ func (h *dueHeap) Pop() any {
 	return x
 }
 
-// SyncsOverdue returns, by the path of each log directory, how much longer a record has been
-// unsynced than its topic's settings allow. It looks at every log.
+// SyncsOverdue returns, for the path of each log directory, the longest time by which an unsynced
+// record has exceeded its topic's flush interval. It checks every log.
 func (d *Dirs) SyncsOverdue() map[string]time.Duration {
 	overdue := make(map[string]time.Duration, len(d.dirs))
 	for _, dir := range d.dirs {
@@ -163,8 +164,8 @@ func (d *Dirs) SyncsOverdue() map[string]time.Duration {
 	return overdue
 }
 
-// syncOverdue holds each log against its own flush interval, because the oldest unsynced record
-// may belong to a topic that syncs rarely or never. Logs that can get no more syncs do not count.
+// syncOverdue compares each log with its own flush interval, because the oldest unsynced record may
+// belong to a topic that syncs rarely or never. Logs that can no longer be synced do not count.
 func (dir *directory) syncOverdue() (worst time.Duration) {
 	if dir.offline() != nil {
 		return 0

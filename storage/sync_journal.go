@@ -14,12 +14,12 @@ import (
 // waits for a commit that began before it. More would use up the requests that a cloud volume allows.
 const commitsInFlight = 2
 
-// journalScheduler runs the journal of one directory. Each commit takes all waiting logs, and passes
-// those that the journal declines on to the syncScheduler's workers. sync_journal_files.go prepares
-// and retires the files.
+// journalScheduler runs the journal of one directory. Each commit includes all waiting logs, and
+// passes those that the journal declines to the syncScheduler's workers. sync_journal_files.go
+// prepares and retires the journal's files.
 type journalScheduler struct {
 	*env
-	*journal.Journal // nil if the directory was offline at the start
+	*journal.Journal // nil if the directory was offline at startup
 	dir              *directory
 	wake             chan struct{} // logs are waiting
 	wakePreparer     chan struct{}
@@ -52,8 +52,8 @@ func (js *journalScheduler) size() int64 {
 	return js.Bytes()
 }
 
-// offer queues the logs for the next commit. If the journal has no file, it returns false and has one
-// prepared.
+// offer queues the logs for the next commit. If the journal has no file, it returns false and
+// requests that one be prepared.
 func (js *journalScheduler) offer(awaited bool, slots ...*slot) bool {
 	if js.Journal == nil || js.shortOfSpace() {
 		return false
@@ -75,7 +75,8 @@ func (js *journalScheduler) offer(awaited bool, slots ...*slot) bool {
 	return true
 }
 
-// shortOfSpace reports whether the journal should make room for records.
+// shortOfSpace reports whether the journal should release its disk space so that records can use
+// it.
 func (js *journalScheduler) shortOfSpace() bool {
 	return js.dir.watch.space.Full() || js.dir.watch.space.ProducerBudget() < js.size()
 }
@@ -99,7 +100,8 @@ type journalCommit struct {
 	requests []journal.Request // one for each slot
 }
 
-// commitWaiting makes the waiting logs durable by the journal, or queues syncs of their segments.
+// commitWaiting makes the waiting logs durable through the journal, or queues syncs of their
+// segments.
 func (js *journalScheduler) commitWaiting(c *journalCommit) {
 	awaited := js.takeWaiting(c)
 	if len(c.slots) == 0 {
@@ -140,8 +142,8 @@ func (js *journalScheduler) takeWaiting(c *journalCommit) (awaited bool) {
 	return awaited
 }
 
-// release voids the journal's entries of a partition. If the disk is full, it deletes the ballast
-// file and tries again.
+// release invalidates the journal's entries of a partition. If the disk is full, it deletes the
+// ballast file and tries again.
 func (js *journalScheduler) release(tp files.TopicPartition) error {
 	name := tp.String()
 	err := js.Release(name)

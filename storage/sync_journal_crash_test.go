@@ -23,8 +23,9 @@ import (
 
 var slowLogs = flag.Int("slow-logs", 2, "how many slow logs share the journal in the tests of every operation")
 
-// journalScenario is what one process does with a journal: while slow logs share commits, others are
-// truncated, compacted, expired, moved, and deleted and made again. It stops at the first error.
+// journalScenario is the work of one process with a journal: while slow logs share commits, other
+// logs are truncated, compacted, expired, moved, deleted and recreated. It stops at the first
+// error.
 type journalScenario struct {
 	r      *testHost
 	d      *Dirs
@@ -34,7 +35,7 @@ type journalScenario struct {
 	values int
 }
 
-// trackedLog is a log, and what a crash may make of it.
+// trackedLog is a log, together with the contents that it may have after a crash.
 type trackedLog struct {
 	tp     files.TopicPartition
 	config commitlog.Config
@@ -170,7 +171,7 @@ func (v *journalScenario) commitOnly(n int, x *trackedLog) error {
 	return err
 }
 
-// shorten runs a change after which the log has only its first keep records.
+// shorten runs a change that leaves only the first keep records of the log.
 func (x *trackedLog) shorten(keep int, change func() error) error {
 	x.undone, x.values, x.synced = x.values, slices.Clone(x.values[:keep]), min(x.synced, keep)
 	return change()
@@ -234,8 +235,8 @@ func (v *journalScenario) run() error {
 	return nil
 }
 
-// check starts on a sound disk. Each log must have its synced records, and no record that is not
-// its own.
+// check starts on a healthy disk. Each log must contain its synced records, and no record of
+// another log.
 func (v *journalScenario) check() error {
 	d, err := v.r.tryStart()
 	if err != nil {
@@ -267,8 +268,9 @@ func (v *journalScenario) check() error {
 	return nil
 }
 
-// failAt calls fail in place of the nth change of the disk, and reports later whether that was
-// reached. Of many slow logs, which all do the same, only the first and the last count.
+// failAt calls fail instead of the nth change to the disk, and returns a function that reports
+// whether that change was reached. The slow logs all behave the same, so only the operations of the
+// first and the last one are counted.
 func (v *journalScenario) failAt(n int, fail func() error) (reached func() bool) {
 	first, last := "/"+v.slow[0].tp.String()+"/", "/"+v.slow[len(v.slow)-1].tp.String()+"/"
 	var left atomic.Int64
@@ -284,8 +286,9 @@ func (v *journalScenario) failAt(n int, fail func() error) (reached func() bool)
 	return func() bool { return left.Load() <= 0 }
 }
 
-// The process may end at any operation, by itself or with the machine, and so may the next start.
-// What the journal has synced is there, and nothing comes back that was truncated or deleted.
+// The process may crash at any operation, through a kill or a power loss, and so may the following
+// startup. Records that the journal has synced are present, and no truncated or deleted record
+// reappears.
 func TestJournalSurvivesACrashAtEveryOperation(t *testing.T) {
 	testkit.Slow(t)
 	for name, end := range map[string]func(*testHost){
@@ -318,8 +321,8 @@ func TestJournalSurvivesACrashAtEveryOperation(t *testing.T) {
 	}
 }
 
-// Any operation may fail once. After a restart in the same boot and a power cut, what was synced is
-// there.
+// Any operation may fail once. After a restart without a reboot, followed by a power loss, all
+// synced records are present.
 func TestJournalSurvivesAFailureOfEveryOperation(t *testing.T) {
 	testkit.Slow(t)
 	for _, cause := range []error{syscall.EIO, syscall.ENOSPC} {

@@ -12,18 +12,18 @@ import (
 )
 
 const (
-	// A file of a journal has between these sizes, according to the load.
+	// The size of a journal file varies between these limits, depending on the load.
 	journalMinFileBytes = 1 << 20
 	journalMaxFileBytes = 32 << 20
-	// The files of a journal are retired after journalPeriod, or when the full ones have
-	// journalRetireBytes. That bounds what a start after a crash must replay.
+	// A journal's files are retired after journalPeriod, or when the sealed files contain
+	// journalRetireBytes. This limits how much has to be replayed after a crash.
 	journalPeriod      = 30 * time.Second
 	journalRetireBytes = 64 << 20
-	// journalMaxBytes bounds the files if their retirement falls behind.
+	// journalMaxBytes limits the total size of the files if their retirement falls behind.
 	journalMaxBytes = 256 << 20
-	// retirementRounds is in how many rounds the logs of a retirement are synced. All at once would
-	// delay the commits that producers wait for. But each round makes the file system write the inodes
-	// of all segments that have changed, so there are few.
+	// retirementRounds is the number of rounds in which the logs of a retirement are synced.
+	// Syncing all of them together would delay the commits that producers wait for. The number is
+	// small because each round makes the file system write the inodes of all changed segments.
 	retirementRounds = 6
 )
 
@@ -53,7 +53,8 @@ func (js *journalScheduler) runPreparer(ctx context.Context) {
 	}
 }
 
-// needsFile reports whether a file should be prepared now. wanted says that a log was declined.
+// needsFile reports whether a file should be prepared now. wanted indicates that a log was
+// declined.
 func (js *journalScheduler) needsFile(wanted bool) bool {
 	f := js.FileStats()
 	length := f.TotalSize + js.NextFileSize()
@@ -64,7 +65,7 @@ func (js *journalScheduler) needsFile(wanted bool) bool {
 // runRetirer retires the journal's files until ctx ends. Without a journal it sleeps.
 func (js *journalScheduler) runRetirer(ctx context.Context) {
 	var poll <-chan time.Time
-	var since time.Time // of the last retirement, or of the first file
+	var since time.Time // time of the last retirement, or of the first file's creation
 	for js.dir.offline() == nil {
 		select {
 		case <-ctx.Done():
@@ -107,7 +108,8 @@ func (js *journalScheduler) erase(ctx context.Context) error {
 	}
 }
 
-// retirementDue returns the files that should be retired, the given time after the last retirement.
+// retirementDue returns the files that should be retired now. age is the time since the last
+// retirement.
 func (js *journalScheduler) retirementDue(age time.Duration) (scope journal.RetireScope, due bool) {
 	switch {
 	case js.shortOfSpace(), age >= journalPeriod && js.Bytes() == 0:
@@ -118,8 +120,9 @@ func (js *journalScheduler) retirementDue(age time.Duration) (scope journal.Reti
 	return journal.RetireSealed, js.FileStats().SealedBytes >= journalRetireBytes
 }
 
-// retire syncs the logs of some files and retires those, in about half the time that they took to
-// fill. It gives up only if ctx ends or the directory goes offline.
+// retire syncs the logs that have records in the files of scope, and then retires those files. It
+// spreads this work over about half the time that the files took to fill. It retries after errors
+// until ctx ends or the directory goes offline.
 func (js *journalScheduler) retire(ctx context.Context, scope journal.RetireScope, filledIn time.Duration) {
 	r, next := js.Retire(scope), js.o.Mono()
 	if r == nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/storage/journal"
 )
 
-// isCommit reports whether an operation is on a journal file that takes commits.
+// isCommit reports whether an operation is on a journal file that accepts commits.
 func isCommit(op vfs.Op) bool {
 	return strings.Contains(op.Path, "/d/karst.journal") && !strings.HasSuffix(op.Path, ".retired")
 }
@@ -52,7 +52,8 @@ func (r *testHost) delayFirstCommit(fault *vfs.Fault) (commits *atomic.Int32) {
 	return commits
 }
 
-// The second commit does not wait for the first one to be written, but counts only after it.
+// The second commit does not wait for the first one to be written, but is acknowledged only after
+// it.
 func TestCommitsOverlapAndFinishInOrder(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault *vfs.Fault
@@ -232,8 +233,8 @@ func loseConcurrentSyncs(t *testing.T, seed uint64) {
 	}
 }
 
-// The journal takes the records of a new segment before its name is durable. A power loss may keep
-// the name of a still newer segment, and lose that one.
+// The journal accepts the records of a new segment before the segment's name is durable. A power
+// loss may lose that name, but keep the name of a newer segment.
 func TestJournalAcrossTwoRolls(t *testing.T) {
 	for seed := range uint64(40) {
 		r := newTestHost(t, seed)

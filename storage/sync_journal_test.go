@@ -34,7 +34,7 @@ func (r *testHost) journalFiles() (paths []string) {
 	return paths
 }
 
-// hasJournal reports whether /d has the directory that keeps other programs out.
+// hasJournal reports whether /d contains the journal's file list, which locks out other programs.
 func (r *testHost) hasJournal() bool {
 	entries, err := r.disk.ReadDir("/d")
 	r.must(err)
@@ -166,8 +166,8 @@ func TestRequestsForManyLogsWaitForOneSync(t *testing.T) {
 	}
 }
 
-// After a crash the journal keeps earlier releases out, which fail to read their marker of a clean
-// shutdown. A start and a clean stop leave nothing of it.
+// After a crash, the journal locks out earlier releases, because they fail to read their clean
+// shutdown marker. A startup and a clean shutdown remove all traces of the journal.
 func TestJournalLocksOutOtherProgramsUntilItIsReplayed(t *testing.T) {
 	r := newTestHost(t, 1)
 	r.journaled(3, 2)
@@ -194,8 +194,8 @@ func TestJournalLocksOutOtherProgramsUntilItIsReplayed(t *testing.T) {
 	r.expectOffsets(r.many(r.start(), 3)[0], 0, 3)
 }
 
-// After a power cut, a start salvages a damaged journal, and a repair does the same. That keeps
-// what the other commits hold, and gives no lost offset out again.
+// After a power loss, both startup and a repair salvage a corrupt journal. They keep the records of
+// the intact commits, and do not reuse a lost offset.
 func TestCorruptJournalIsReportedAndRepaired(t *testing.T) {
 	const second = wal.BlockSize // each commit has one block
 	for _, c := range []struct{ unreadable, repair bool }{{}, {true, false}, {false, true}, {true, true}} {
@@ -242,7 +242,8 @@ func unreadableAt(path string, pos int64) func(vfs.Op) *vfs.Fault {
 	}
 }
 
-// A lost last commit leaves no gap, so only the doubt tells of it. No power cut may lose that.
+// A lost last commit leaves no gap, so the stored suspected loss is the only evidence of it. That
+// evidence must survive any power loss.
 func TestSalvageRecordsTheSuspectedLossFirst(t *testing.T) {
 	for _, missing := range []bool{false, true} {
 		for n, crashed := 1, true; crashed; n++ {
@@ -266,7 +267,7 @@ func TestSalvageRecordsTheSuspectedLossFirst(t *testing.T) {
 	}
 }
 
-// After a kill the segments have all records, so a damaged journal costs nothing.
+// After a kill the segments contain all records, so a corrupt journal causes no loss.
 func TestCorruptJournalAfterAKillLosesNothing(t *testing.T) {
 	for _, wholeDisk := range []bool{true, false} {
 		r := newTestHost(t, 1)
@@ -338,7 +339,7 @@ func TestSingleRestartClearsOldWriteErrors(t *testing.T) {
 	}
 }
 
-// A salvage does not undo a truncation whose release was in the damaged commit.
+// A salvage does not undo a truncation whose release entry was in the corrupt commit.
 func TestSalvageOverwritesNoRecords(t *testing.T) {
 	r := newTestHost(t, 1)
 	_, logs := r.journaled(1, 3)
@@ -355,8 +356,8 @@ func TestSalvageOverwritesNoRecords(t *testing.T) {
 	}
 }
 
-// The journal proves that a segment had the bytes before its entries, even if no checkpoint says
-// so.
+// The journal's entries show that a segment had the bytes that precede them, even if no checkpoint
+// records that.
 func TestSegmentThatLostSyncedBytesIsCorrupt(t *testing.T) {
 	segment := files.SegmentPath("/d/many-0", 0, files.SuffixLog)
 	for name, harm := range map[string]func(*testHost){
@@ -403,7 +404,8 @@ func TestDroppedPageIsNotCopiedIntoTheJournal(t *testing.T) {
 	}
 }
 
-// Without room for the journal the logs are synced by themselves, and its files are given back.
+// If there is no space for the journal, the logs' segments are synced instead, and the journal's
+// files are deleted.
 func TestFullDiskRetiresTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
@@ -485,7 +487,8 @@ func TestReplayIsDurableBeforeTheJournalIsDeleted(t *testing.T) {
 	}
 }
 
-// A write that fails in its padding leaves a whole commit, which a truncation must void too.
+// A write that fails in its padding leaves a complete commit, which a truncation must invalidate
+// too.
 func TestFailedCommitOfTheJournalUndoesNoTruncation(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
@@ -499,7 +502,8 @@ func TestFailedCommitOfTheJournalUndoesNoTruncation(t *testing.T) {
 	r.expectOffsets(r.log(r.start(), orders, 1), 0, 1)
 }
 
-// Somebody may remove the directory that an earlier release complains about, and run that release.
+// An operator may delete the directory that an earlier release complains about, and then run that
+// release.
 func TestJournalWithoutItsListIsNotDiscarded(t *testing.T) {
 	list := join("/d", dirstate.ShutdownFile)
 	for name, harm := range map[string]func(r *testHost, file string){

@@ -9,15 +9,15 @@ import (
 	"github.com/karstlog/karst/storage/iosched/iopolicy"
 )
 
-// This file has the workers that sync segments. A log is in a queue at most once, and all requests
-// until its sync begins share that sync. A request during a sync queues another one, because the
-// running sync may miss its records. If SharedSyncThreshold logs are waiting, one sync of the whole file system
-// serves them all.
+// This file contains the workers that sync segments. A log is queued at most once, and all requests
+// that arrive before its sync begins share that sync. A request that arrives during a sync queues
+// another one, because the running sync may miss its records. If SharedSyncThreshold logs are
+// waiting, one sync of the whole file system covers them all.
 //
 // A log with a backlog may take seconds to sync, so such logs have their own queue and workers. In
-// each queue, the syncs that were asked for go before those of the flusher.
+// each queue, syncs that a caller has requested run before those of the flusher.
 
-// backlogBytes is how many unsynced bytes in a log's segments make a backlog.
+// backlogBytes is the number of unsynced bytes in a log's segments that counts as a backlog.
 const backlogBytes = 1 << 20
 
 // The values of syncState.state.
@@ -43,8 +43,8 @@ type syncQueue struct {
 	mu struct {
 		sync.Mutex
 		waiting []*slot
-		awaited int  // so many at the front of waiting were asked for
-		sharing bool // a sync of many logs is in flight
+		awaited int  // the number of slots at the front of waiting that a caller has requested
+		sharing bool // a shared sync is in flight
 	}
 	wake chan struct{}
 }
@@ -188,8 +188,9 @@ func (sc *syncScheduler) syncOne(s *slot) {
 	s.afterSync(l)
 }
 
-// announceSync tells the disk's queue that a client waits for a sync of the given size. A sync of medium
-// size takes turns like a background sync: the disk keeps up, so small writes can go first.
+// announceSync notifies the I/O scheduler that a client is waiting for a sync of the given size. A
+// sync of medium size is scheduled like a background sync: the disk is keeping up, so small writes
+// can go first.
 func (sc *syncScheduler) announceSync(bytes int64) (done func()) {
 	switch {
 	case bytes <= iopolicy.MinStep:

@@ -15,9 +15,9 @@ func (dir *directory) sharedSyncThreshold() int {
 	return dir.o.SharedSyncThreshold
 }
 
-// minRecoveryRead is the least that recovery reads of a log that has anything above its recovery
-// point. A shared sync counts at least that many bytes for each log, so that the recovery points of
-// many small logs are written early.
+// minRecoveryRead is the minimum that recovery reads from a log that has any data above its
+// recovery point. A shared sync counts at least that many bytes for each log, so that the recovery
+// points of many small logs are written early.
 const minRecoveryRead = 4096
 
 // syncShared syncs the logs of slots, which were taken from the queue, by one sync of the whole file system.
@@ -69,7 +69,8 @@ func (sc *syncScheduler) syncShared(slots []*slot) {
 	}
 }
 
-// syncTogether syncs the file system. Unless a client waits for that, the records go first, in turns.
+// syncTogether syncs the file system. If the disk is contended and no client waits for the sync, it
+// first writes the records back in small steps through the I/O scheduler.
 func (sc *syncScheduler) syncTogether(shares []*commitlog.SharedSync, urgent bool) error {
 	if !urgent && sc.dir.queue.Contended() {
 		err := tasks.UntilError(sc.o.SyncWorkers, len(shares), func(i int) error { return shares[i].WriteBack() })

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// manyOf opens n logs at once.
+// manyOf opens n logs in one call.
 func (r *testHost) manyOf(d *Dirs, n int32) ([]*commitlog.Log, error) {
 	var rs []OpenRequest
 	for i := range n {
@@ -35,7 +35,7 @@ func (r *testHost) many(d *Dirs, n int32) []*commitlog.Log {
 	return logs
 }
 
-// syncsOf counts what was synced of single logs.
+// syncsOf counts the syncs of individual logs.
 func syncsOf(f *vfs.Faulty) (n int) {
 	for _, op := range f.Ops() {
 		if (op.Kind == vfs.Sync || op.Kind == vfs.SyncDir) && strings.Contains(op.Path, "/many-") {
@@ -45,7 +45,8 @@ func syncsOf(f *vfs.Faulty) (n int) {
 	return n
 }
 
-// A start after kill -9 syncs many logs at once. What it found, and may serve, a power cut right after it does not take.
+// Startup after kill -9 syncs many logs together. The records that it recovered, and may serve,
+// survive a power loss that follows immediately.
 func TestBulkRecoverySyncsTheFileSystem(t *testing.T) {
 	for _, many := range []int{10, 11} {
 		r := newTestHost(t, 1)
@@ -70,8 +71,8 @@ func TestBulkRecoverySyncsTheFileSystem(t *testing.T) {
 	}
 }
 
-// Logs that were written to are flushed together when they are many, with their epochs and indexes, and the recovery
-// point moves.
+// Many dirty logs are flushed together, including their epochs and indexes, and their recovery
+// points advance.
 func TestManyLogsAreFlushedTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
@@ -105,7 +106,8 @@ func TestManyLogsAreFlushedTogether(t *testing.T) {
 	})
 }
 
-// A sync of the disk that fails is final, like that of a file: nothing that it was to cover counts as synced.
+// A failed sync of the file system is final, like that of a file: nothing that it should have
+// covered counts as synced.
 func TestFailedFileSystemSyncIsFinal(t *testing.T) {
 	r := newTestHost(t, 1)
 	r.o.SharedSyncThreshold = 3
@@ -136,7 +138,7 @@ func TestFailedFileSystemSyncIsFinal(t *testing.T) {
 	}
 }
 
-// A log that is being cut is synced by itself, after the others.
+// A log that is being truncated is synced separately, after the others.
 func TestLogBeingTruncatedIsSyncedSeparately(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
@@ -207,7 +209,8 @@ func TestEachLogIsSyncedWithoutSyncfs(t *testing.T) {
 	})
 }
 
-// A sync of the whole filesystem may take long while the process runs, but it does not hold up its end.
+// A sync of the whole file system may take long while the broker runs, but it must not block
+// shutdown.
 func TestHungFileSystemSyncDoesNotBlockShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)

@@ -57,7 +57,7 @@ func TestARequestedSyncOvertakesOtherLogs(t *testing.T) {
 func TestCatchUpIsThrottledUntilItsSyncBegins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestHost(t, 1)
-		r.o.FlushInterval = 0 // the pause must end without the flusher
+		r.o.FlushInterval = 0 // the throttling must end without the flusher
 		d := r.start()
 		logs := r.many(d, 2)
 		defer r.run(d)()

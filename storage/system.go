@@ -16,8 +16,8 @@ func openFilesCap() int {
 	return int(min(vfs.DescriptorLimit()/2, 1<<29))
 }
 
-// diskFault reports whether err comes from a broken, vanished or read-only disk. A missing file, a full disk or a lack of
-// descriptors is no such fault.
+// diskFault reports whether err comes from a disk that is broken, detached or read-only. A missing
+// file, a full disk or a shortage of file descriptors is not a disk fault.
 func diskFault(err error) bool {
 	return systemDiskFault(err) || slices.ContainsFunc([]syscall.Errno{
 		syscall.EIO, syscall.EROFS, syscall.ENXIO, syscall.ENODEV, syscall.ESTALE, syscall.ETIMEDOUT,
@@ -26,5 +26,5 @@ func diskFault(err error) bool {
 	}, func(e syscall.Errno) bool { return errors.Is(err, e) })
 }
 
-// NowIncludingSuspend is a monotonic clock that also runs while the machine is suspended.
+// NowIncludingSuspend reads a monotonic clock that also advances while the machine is suspended.
 func NowIncludingSuspend() time.Time { return time.Now().Add(timeSuspended()) }

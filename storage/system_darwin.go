@@ -16,7 +16,7 @@ func timeSuspended() time.Duration {
 	return time.Duration(total.Nano() - awake.Nano()).Round(time.Second)
 }
 
-// systemDiskFault covers the errors of diskFault that only this system has.
+// systemDiskFault reports the disk faults that are specific to this operating system.
 func systemDiskFault(err error) bool {
 	return errors.Is(err, unix.EDEVERR) || errors.Is(err, unix.EPWROFF)
 }

@@ -6,9 +6,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// This file reports the outcomes of background work to the taskhealth.Tracker. An offline directory
-// and a failed log are reported in other ways, and get no more background work. So a failure of
-// such work ends when its log or directory goes out of service.
+// This file reports the outcomes of background tasks to the taskhealth.Tracker. An offline directory
+// and a failed log are reported by other means, and get no more background work. A task's failure
+// is therefore cleared when its log or directory goes out of service.
 
 // logOwner is the taskhealth.Owner of background work on one log. It has ended when the log is out of
 // service or, for compaction, when the log is no longer a compacted one.
@@ -31,8 +31,8 @@ func (e *env) report(part taskhealth.Kind, l *commitlog.Log, err error) {
 	e.o.Failures.Report(logWork(part, l), err)
 }
 
-// reportSync records the outcome of a sync, with a grace period: a sync that fails for a short lack
-// of disk space or file descriptors is tried again.
+// reportSync records the outcome of a sync. The failure has a grace period, because a sync that
+// fails during a brief shortage of disk space or file descriptors is retried.
 func (e *env) reportSync(l *commitlog.Log, err error) {
 	work := logWork(taskhealth.Syncs, l)
 	work.Grace = taskhealth.FailoverGrace

@@ -5,14 +5,14 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// A transaction is as durable as its most durable partition. The decision is always synced, and so
-// are the records in a partition with karst.durability=fsync. If a power failure then lost the
-// offsets in __consumer_offsets, a consume-and-produce application would write the same records
-// again. So a commit waits until the transaction's other partitions are synced too. Only the end of
-// a transaction shows whether it needs that, since partitions join in any order. Markers need no
-// sync: see OutcomeReleaser.
+// A transaction is as durable as its most durable partition. The commit decision is always synced,
+// and so are the records in a partition with karst.durability=fsync. If a power loss then destroyed
+// the offsets in __consumer_offsets, a consume-transform-produce application would write the same
+// records again. So a commit waits until the transaction's other partitions are synced too.
+// Partitions join a transaction in any order, so only at its end is it known whether that is
+// necessary. Markers need no sync; see OutcomeReleaser.
 
-// Durability says whether the records that a transaction has written to a topic are on disk.
+// Durability describes whether the records that a transaction has written to a topic are on disk.
 type Durability int8
 
 // The durabilities of a topic.

@@ -8,13 +8,14 @@ import (
 type EndRequest struct {
 	Producer  Producer
 	Commit    bool
-	BumpEpoch bool  // the client goes on with the next epoch (transaction version 2, KIP-890)
+	BumpEpoch bool  // the client continues with the next epoch (transaction version 2, KIP-890)
 	FreshID   int64 // an unused producer id, or -1
 	NowMillis int64
 }
 
-// End decides on the outcome of a transaction. The decision stands once its command is applied; the markers come after it. A retry
-// gets the same answer; one with the opposite outcome is refused.
+// End decides the outcome of a transaction. The outcome is final once the command is applied, and
+// the markers are written afterwards. A retry gets the same response, and a request for the
+// opposite outcome is rejected.
 //
 // Errors: ErrUnknownProducer, ErrFenced, ErrState.
 func (r Rules) End(t *metadata.Txn, q EndRequest) (Decision, error) {
@@ -44,7 +45,7 @@ func (r Rules) End(t *metadata.Txn, q EndRequest) (Decision, error) {
 	return q.decideRetry(t)
 }
 
-// decideRetry answers a retry of an EndTxn that is already decided.
+// decideRetry handles a retry of an EndTxn request whose outcome is already decided.
 func (q EndRequest) decideRetry(t *metadata.Txn) (Decision, error) {
 	if committed := t.State == metadata.TxnPrepareCommit || t.State == metadata.TxnCompleteCommit; committed != q.Commit {
 		return Decision{}, ErrState

@@ -8,24 +8,25 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Some applications take a new transactional id for each transaction, so their ids fill the memory
-// long before they expire. Idle ids are then dropped early. The application that has caused this
-// should be the one to lose them, and its ids are known by their common prefix.
+// Some applications use a new transactional id for each transaction, so their ids fill the memory
+// long before they expire. Idle ids are then evicted early. The evicted ids should be those of the
+// application that has caused the problem, and they are recognized by their common prefix.
 
 const (
 	// idBytes is about how much memory an id takes, without the two copies of its name.
 	idBytes = 560
-	// maxIDCapacity leaves a margin below metadata.MaxTxns for ids that cannot go yet.
+	// maxIDCapacity leaves a margin below metadata.MaxTxns for ids that cannot be evicted yet.
 	maxIDCapacity = metadata.MaxTxns / 4 * 3
-	// maxPrefixGroups is how many prefixes can count as having many ids.
+	// maxPrefixGroups is the maximum number of prefix groups that an eviction considers.
 	maxPrefixGroups = 64
 )
 
-// EvictionTarget returns how many ids or producers stay when they have outgrown their room. The distance
-// keeps the search for idle ones rare.
+// EvictionTarget returns how many ids or producers remain after an eviction. The margin below the
+// capacity keeps evictions infrequent.
 func EvictionTarget(capacity int) int { return capacity - capacity/8 }
 
-// IDCapacity returns how many ids like those of the image fit into some bytes of memory.
+// IDCapacity returns how many transactional ids fit into the given memory, based on the average
+// name length in the image.
 func IDCapacity(im *metadata.Image, bytes int64) int {
 	names := 0
 	for t := range im.Txns() {
@@ -34,11 +35,12 @@ func IDCapacity(im *metadata.Image, bytes int64) int {
 	return int(min(bytes/int64(idBytes+2*names/max(1, im.TxnCount())), maxIDCapacity))
 }
 
-// PlanIDEviction returns the commands that drop idle ids until keep are left, and the prefix that has most
-// ids. The largest families are cut down to one size, and each loses its oldest ids.
+// PlanIDEviction returns the commands that evict idle ids until keep are left, and the prefix that
+// has the most ids. The largest prefix groups are reduced to a common size, and each loses its
+// oldest ids.
 //
-// If one of those may not go, no other goes in its place. That would be a quiet neighbour's id, or
-// one whose producer is just about to write.
+// If one of those ids cannot be evicted, no other id is evicted in its place. The substitute would
+// belong to a well-behaved application, or to a producer that is just about to write.
 func PlanIDEviction(im *metadata.Image, keep int, writes *RecentWrites) (drops []metadata.Command, prefix string) {
 	all := slices.AppendSeq(make([]*metadata.Txn, 0, im.TxnCount()), im.Txns())
 	groups := groupByPrefix(all, len(all)/maxPrefixGroups+1)
@@ -59,7 +61,8 @@ func PlanIDEviction(im *metadata.Image, keep int, writes *RecentWrites) (drops [
 			}
 		}
 	}
-	// The families may be the subtasks of one job, so the prefix of a majority is the better name.
+	// The groups may be the subtasks of one job, so a prefix that the majority of ids share is the
+	// better one to report.
 	slices.SortStableFunc(groups, func(a, b prefixGroup) int { return cmp.Compare(len(b.ids), len(a.ids)) })
 	for _, f := range append(groupByPrefix(all, len(all)/2+1), groups[:min(1, len(groups))]...) {
 		prefix = cmp.Or(prefix, f.prefix)
@@ -67,16 +70,17 @@ func PlanIDEviction(im *metadata.Image, keep int, writes *RecentWrites) (drops [
 	return drops, prefix
 }
 
-// prefixGroup is many ids with one prefix, without those that belong to the family of a longer prefix.
+// prefixGroup holds the ids that share a prefix, except those that belong to the group of a longer
+// prefix.
 type prefixGroup struct {
 	prefix string
 	ids    []*metadata.Txn
 }
 
-// groupByPrefix finds the families that have at least some number of ids, given all ids in order. The
-// empty prefix can have a family too, as it does if the ids are random.
+// groupByPrefix returns the prefix groups that have at least the given number of ids. The input
+// must be sorted by id. The empty prefix can have a group too, for example if the ids are random.
 func groupByPrefix(sorted []*metadata.Txn, least int) (groups []prefixGroup) {
-	var rest []*metadata.Txn // of the ids visited so far, those that have no family yet
+	var rest []*metadata.Txn // the visited ids that are in no group yet
 	var visit func(ids []*metadata.Txn, prefix string)
 	visit = func(ids []*metadata.Txn, prefix string) {
 		begin := len(rest)
@@ -100,9 +104,9 @@ func groupByPrefix(sorted []*metadata.Txn, least int) (groups []prefixGroup) {
 	return groups
 }
 
-// withNextWord returns id up to the end of the word that begins at a position. A word ends after a
-// separator, or before a number. So no prefix ends inside a counter, where it would part an
-// application's new ids from its old ones.
+// withNextWord returns id up to the end of the word that begins at the given position. A word ends
+// after a separator, or before a number. So no prefix ends inside a counter, where it would
+// separate an application's new ids from its old ones.
 func withNextWord(id string, at int) string {
 	for letters := false; at < len(id); at++ {
 		switch c := id[at]; {
@@ -117,8 +121,8 @@ func withNextWord(id string, at int) string {
 	return id
 }
 
-// UnevictableProducers returns the producer ids that no log may forget early, because a marker of theirs
-// may still have to be written.
+// UnevictableProducers returns the producer ids whose state no log may evict, because a marker may
+// still have to be written for them.
 func UnevictableProducers(im *metadata.Image) map[int64]bool {
 	needed := map[int64]bool{}
 	for t := range im.ActiveTxns() {

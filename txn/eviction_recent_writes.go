@@ -10,43 +10,44 @@ import (
 )
 
 const (
-	// MinIdleTime is how long after a write its producer and its transactional id are never dropped
-	// early. Clients give up retrying within that time by default.
+	// MinIdleTime is how long after a write its producer and its transactional id are protected
+	// from eviction. By default, clients stop retrying within that time.
 	MinIdleTime = 5 * time.Minute
-	// SampleInterval is the least time between two calls of RecentWrites.Sample.
+	// SampleInterval is the minimum time between two calls of RecentWrites.Sample.
 	SampleInterval = 5 * time.Second
 
 	windowSamples = int(MinIdleTime / SampleInterval)
 )
 
-// Moment is a point in time by both measures that writes are dated in.
+// Moment is a point in time, both as a wall-clock time and as an index of the metadata log.
 type Moment struct {
 	Millis   int64  // this broker's clock, for the producers of its logs
 	Revision uint64 // the index of the metadata log, for transactional ids
 }
 
-// RecentWrites tells which writes lie within the last MinIdleTime in which their partitions were served. A
-// client cannot retry during an outage, so that time does not count.
+// RecentWrites determines which writes are too recent for their producer or transactional id to be
+// evicted. A write is recent until its partition has been available for MinIdleTime since the
+// write. A client cannot retry during an outage, so that time does not count.
 //
-// It counts samples and not the clock's time, so neither a step of the clock nor a paused process
-// shortens the term. Nothing is known of the time before the first sample, so every write counts as
+// It counts samples instead of clock time, so neither a clock jump nor a suspended process shortens
+// the period. Nothing is known about the time before the first sample, so every write counts as
 // recent during a broker's first minutes.
 //
-// The zero RecentWrites is ready. It is not safe for concurrent use.
+// The zero value is ready to use. It is not safe for concurrent use.
 type RecentWrites struct {
 	samples []Moment // the last windowSamples+1, oldest first
 	outages map[metadata.TxnPartition][]outage
-	spans   []outage // those of all partitions, without repeats
+	spans   []outage // the outages of all partitions, without duplicates
 }
 
-// outage holds the writes that were recent when a partition ceased to be served.
+// outage is the time range of the writes that were recent when a partition became unavailable.
 type outage struct {
 	from, to         Moment
-	availableSamples int // samples since then in which the partition was served
+	availableSamples int // samples since then in which the partition was available
 }
 
-// Sample notes that the cluster serves clients, except in some partitions. Do not call it while
-// this broker cannot know that.
+// Sample records that the cluster is available to clients, except for the given partitions. Do not
+// call it while this broker cannot know that.
 func (s *RecentWrites) Sample(now Moment, unavailable map[metadata.TxnPartition]bool) {
 	if s.outages == nil {
 		s.outages = map[metadata.TxnPartition][]outage{}
@@ -71,7 +72,7 @@ func (s *RecentWrites) Sample(now Moment, unavailable map[metadata.TxnPartition]
 	s.samples = append(s.samples[max(0, len(s.samples)-windowSamples):], now)
 }
 
-// since returns the moment from which on all writes are recent.
+// since returns the start of the window in which all writes count as recent.
 func (s *RecentWrites) since() Moment {
 	if len(s.samples) <= windowSamples {
 		return Moment{}
@@ -81,7 +82,8 @@ func (s *RecentWrites) since() Moment {
 	return Moment{Millis: earliest.Millis, Revision: s.samples[0].Revision}
 }
 
-// RecentIn returns the test for the time of a producer's last write to a partition.
+// RecentIn returns a predicate that reports whether a producer's last write to the partition, at
+// the given time, is recent.
 func (s *RecentWrites) RecentIn(at metadata.TxnPartition) func(wroteMs int64) bool {
 	since := s.since().Millis
 	for _, o := range s.outages[at] {
@@ -90,9 +92,10 @@ func (s *RecentWrites) RecentIn(at metadata.TxnPartition) func(wroteMs int64) bo
 	return func(wroteMs int64) bool { return wroteMs >= since }
 }
 
-// recentRevisions returns the test for the revision of a transactional id. The metadata does not
-// say where an id has written, so every outage holds the ids that were recent when it began. It
-// holds no later ones, so that one dead partition does not let all ids pile up.
+// recentRevisions returns a predicate that reports whether a transactional id with the given
+// revision was used recently. The metadata does not record which partitions an id has written to,
+// so every outage protects all ids that were recent when it began. It protects no later ids, so
+// that one offline partition does not block all eviction.
 func (s *RecentWrites) recentRevisions() func(revision uint64) bool {
 	since := s.since().Revision
 	return func(revision uint64) bool {

@@ -8,29 +8,32 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// ProducerView is a partition leader's view of one producer. Its methods say which marker to write next.
+// ProducerView is a partition leader's view of one producer: its state in the log, together with
+// the metadata. Its methods determine which marker to write next.
 //
-// A power failure can lose the end of a log, but nothing of the metadata. The transaction that is
-// open in the log may then be any that the producer has run since the last sync. Its marker must
-// have that transaction's outcome, and must come before any batch or marker of a later one. If each
-// marker bumps the epoch, the log's epoch names the transaction. Otherwise each marker carries the
-// revision of its decision, and the open transaction is the first one after the log's last marker.
+// A power loss can destroy the end of a log, but no metadata. The transaction that is open in the
+// log may then be any that the producer has run since the last sync. Its marker must have that
+// transaction's outcome, and must come before any batch or marker of a later one. If each marker
+// bumps the epoch, the producer epoch in the log identifies the transaction. Otherwise each marker
+// carries the revision of its decision, and the open transaction is the first one after the log's
+// last marker.
 //
-// Take Guard first and Image second, and append with Guard. The image is then at least as new as
-// the log, and the append fails if the log has changed.
+// Read Guard first and Image second, and pass Guard to the append. The image is then at least as
+// new as the log, and the append fails if the log has changed.
 type ProducerView struct {
-	Image      *metadata.Image // not older than the leadership
+	Image      *metadata.Image // at least as new as the current leader epoch
 	ID         string          // transactional id
 	At         metadata.TxnPartition
 	ProducerID int64
 	Guard      producer.TxnGuard
-	// Orphaned says that the metadata has forgotten the open transaction. Only an OutcomeRecovery ends it.
+	// Orphaned means that the open transaction was lost in a metadata rollback. Only an
+	// OutcomeRecovery may end it.
 	Orphaned bool
 }
 
-// LostMarker returns the outcome of the transaction that is open in the log, if that transaction has
-// already completed and its outcome is certain. The caller writes the marker, and then calls LostMarker
-// again.
+// LostMarker returns the outcome of the transaction that is open in the log, if that transaction
+// has already completed and its outcome is certain. The caller writes the marker, and then calls
+// LostMarker again.
 func (l ProducerView) LostMarker() (metadata.TxnDecision, bool) {
 	if l.Guard.First < 0 || l.Orphaned {
 		return metadata.TxnDecision{}, false
@@ -48,7 +51,7 @@ func (l ProducerView) LostMarker() (metadata.TxnDecision, bool) {
 		}
 		lost, found = d, true
 	}
-	// The log's last marker names no decision, like the markers of older releases. The open
+	// The log's last marker has no revision, as with the markers of older releases. The open
 	// transaction is then assumed to be the current one if that is possible. Otherwise all
 	// candidate decisions must have the same outcome.
 	return lost, found && lost.Outcome != metadata.OutcomeMixed && !l.openTxnMayBeCurrent()
@@ -61,9 +64,9 @@ func (l ProducerView) unsyncedOutcomes() []metadata.TxnDecision {
 // defaultProducerExpiration is the default of producer.id.expiration.ms.
 const defaultProducerExpiration = 24 * time.Hour
 
-// mayHaveExpiredProducer reports whether the log may have forgotten the producer, and so the marker
-// of d, before the current transaction began. A leader of an older release neither releases d nor
-// calls Before.
+// mayHaveExpiredProducer reports whether the log may have expired the producer's state, and with it
+// the record of the marker for d, before the current transaction began. A leader of an older
+// release neither releases d nor calls MarkerBeforeBatch.
 func (l ProducerView) mayHaveExpiredProducer(d metadata.TxnDecision) bool {
 	if l.Guard.LastDecision != 0 || !l.openTxnMayBeCurrent() {
 		return false
@@ -90,8 +93,9 @@ func (l ProducerView) openTxnIsPrepared() bool {
 		metadata.UnsyncedTxnsOf(l.Image).Prepared(t).Covers(l.ProducerID, l.Guard.Epoch)
 }
 
-// ContinuesOpenTxn reports whether a batch of the given producer epoch belongs to the transaction that is
-// open in the log. If not, the leader verifies the transaction and then calls Log.MarkerBeforeBatch.
+// ContinuesOpenTxn reports whether a batch of the given producer epoch belongs to the transaction
+// that is open in the log. If not, the leader verifies the transaction and then calls
+// MarkerBeforeBatch.
 func (l ProducerView) ContinuesOpenTxn(epoch int16) bool {
 	if l.Orphaned {
 		return false
@@ -103,11 +107,12 @@ func (l ProducerView) ContinuesOpenTxn(epoch int16) bool {
 	return !lost
 }
 
-// MarkerBeforeBatch returns the decision whose marker must be written before a verified batch of the given
-// epoch. After that write, verify again with a new guard.
+// MarkerBeforeBatch returns the decision whose marker must be written before a verified batch of
+// the given epoch. After that write, verify again with a new guard.
 //
-// If the log has lost whole transactions of this epoch, the marker ends nothing. It records that
-// the batch comes after them, so that LostMarker does not mistake the batch for part of them.
+// If the log has lost entire transactions of this epoch, the marker ends no open transaction. It
+// records that the batch comes after the lost ones, so that LostMarker does not mistake the batch
+// for part of them.
 //
 // Error: ErrBusy while the open transaction awaits its marker from the coordinator.
 func (l ProducerView) MarkerBeforeBatch(epoch int16) (d metadata.TxnDecision, write bool, err error) {
@@ -126,20 +131,21 @@ func (l ProducerView) MarkerBeforeBatch(epoch int16) (d metadata.TxnDecision, wr
 	return d, behind && d.Covers(l.ProducerID, epoch), nil
 }
 
-// PreparedTxnMarker returns the marker of the prepared transaction t. First write the markers that LostMarker
-// returns.
+// PreparedTxnMarker returns the marker of the prepared transaction t. First write the markers that
+// LostMarker returns.
 //
-// It returns false if a transaction of an older epoch is open. The outcome of that one is unknown,
-// so no marker may end it. The log has refused all batches of t, which therefore needs no marker.
+// It returns false if a transaction of an older epoch is open. The outcome of that transaction is
+// unknown, so no marker may end it. The log has rejected all batches of t, which therefore needs no
+// marker.
 func (l ProducerView) PreparedTxnMarker(t *metadata.Txn) (metadata.TxnDecision, bool) {
 	d := metadata.UnsyncedTxnsOf(l.Image).Prepared(t)
 	if l.Guard.First < 0 {
 		return d, true
 	}
-	if l.Orphaned { // it is a later one, so the log has the marker of t
+	if l.Orphaned { // the orphaned transaction is a later one, so the log has the marker of t
 		return d, false
 	}
-	// A transaction that is open with a higher epoch must end all the same (KAFKA-19999).
+	// The marker must also end a transaction that is open with a higher epoch (KAFKA-19999).
 	d.Epoch = max(d.Epoch, l.Guard.Epoch)
 	return d, l.Guard.Epoch >= d.FirstEpoch
 }

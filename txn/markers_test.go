@@ -12,8 +12,9 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// scenario is the producer 7 of the id "x" in one partition. The metadata hears of everything that it
-// does, the log only of what survives.
+// scenario simulates producer 7 with the transactional id "x" in one partition. The metadata
+// records everything that the producer does, but the log gets only the writes that survive a power
+// loss.
 type scenario struct {
 	stateMachine
 	at       metadata.TxnPartition
@@ -25,7 +26,7 @@ type scenario struct {
 	leader   metadata.LeaderEpoch
 }
 
-// What becomes of a marker.
+// What happens to a marker in a scenario.
 const (
 	survives = iota
 	lost

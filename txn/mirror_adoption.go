@@ -6,12 +6,13 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// AbortsForAdoptedTopics returns the commands that abort the transactions which were open when a mirror adopted
-// one of their topics. From then on the mirror's source decides what that topic holds, and its
-// failover has aborted them. A commit here would succeed without making a record visible.
+// AbortsForAdoptedTopics returns the commands that abort the transactions which were open when a
+// mirror adopted one of their topics. From then on the mirror's source determines the content of
+// that topic, and the failover to that cluster has aborted those transactions. A commit here would
+// succeed without making any record visible.
 //
-// A transaction that began later stays open: it has written nothing to the copy, and its producer
-// may be waiting for the cut-over.
+// A transaction that began later stays open: it has written nothing to the mirror topic, and its
+// producer may be waiting for the cutover.
 func AbortsForAdoptedTopics(im *metadata.Image, nowMillis int64) (aborts []metadata.Command) {
 	if metadata.MirrorsOf(im).Len() == 0 {
 		return nil
@@ -25,7 +26,8 @@ func AbortsForAdoptedTopics(im *metadata.Image, nowMillis int64) (aborts []metad
 	return aborts
 }
 
-// adoptedMillis returns when the mirror that copies a partition now has adopted it, or 0.
+// adoptedMillis returns when a partition's topic was adopted by the mirror that currently writes to
+// it, or 0 if there is no such mirror.
 func adoptedMillis(im *metadata.Image, p metadata.TxnPartition) int64 {
 	topic, exists := im.TopicByID(p.Topic)
 	if !exists {

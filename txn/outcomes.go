@@ -6,7 +6,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// SyncProgress says how far a leader's log is written, and how far all in-sync replicas have synced it.
+// SyncProgress holds the end offset of a leader's log, and the offset up to which all in-sync
+// replicas have synced it.
 type SyncProgress struct {
 	Epoch       metadata.LeaderEpoch // offsets of different epochs cannot be compared
 	End, Synced int64
@@ -19,13 +20,13 @@ type LeaderPartitions interface {
 	Progress(at metadata.TxnPartition) (SyncProgress, bool)
 }
 
-// OutcomeReleaser decides when a leader may release kept decisions. A kept decision is the outcome of a
-// completed transaction, which stays in the metadata so that a lost marker can be written again.
-// The OutcomeReleaser notes where a log ends at a moment when the log has all those markers. Once everything
-// below that end is synced, no power failure can reopen one of those transactions.
-// A decision is thus usually kept for about two seconds.
+// OutcomeReleaser decides when a leader may release unsynced outcomes. The outcome of a completed
+// transaction stays in the metadata until its markers are on disk, so that a lost marker can be
+// written again. The releaser records the end offset of a log at a moment when the log has all
+// those markers. Once everything below that offset is synced, no power loss can reopen one of those
+// transactions. An outcome thus usually stays in the metadata for about two seconds.
 //
-// The zero OutcomeReleaser is ready. It is not safe for concurrent use.
+// The zero value is ready to use. It is not safe for concurrent use.
 type OutcomeReleaser struct{ waits map[outcomeKey]pendingSync }
 
 type outcomeKey struct {
@@ -33,17 +34,17 @@ type outcomeKey struct {
 	at metadata.TxnPartition
 }
 
-// pendingSync records that a log has the markers of all decisions up to revision, provided that it
-// keeps everything below end. It is valid for one leader epoch.
+// pendingSync records that a log has the markers of all outcomes up to revision, provided that it
+// loses nothing below end. It is valid for one leader epoch.
 type pendingSync struct {
 	revision uint64
 	epoch    metadata.LeaderEpoch
 	end      int64
 }
 
-// RunPass makes one pass over the outcomes of completed transactions that the metadata keeps. It
-// returns the logs that have lost a marker (see Log.LostMarker), and the commands that release outcomes.
-// The next call repeats whatever did not succeed.
+// RunPass makes one pass over the unsynced outcomes in the metadata. It returns the logs that have
+// lost a marker (see ProducerView.LostMarker), and the commands that release outcomes. The next
+// call repeats whatever did not succeed.
 func (k *OutcomeReleaser) RunPass(unsyncedTxns metadata.UnsyncedTxns, l LeaderPartitions) (lost []ProducerView, releases []metadata.Command) {
 	r := releasePass{partitions: l, before: k.waits, waits: map[outcomeKey]pendingSync{}}
 	for unsynced := range unsyncedTxns.All() {
@@ -55,7 +56,7 @@ func (k *OutcomeReleaser) RunPass(unsyncedTxns metadata.UnsyncedTxns, l LeaderPa
 
 type releasePass struct {
 	partitions    LeaderPartitions
-	before, waits map[outcomeKey]pendingSync // from the last round, and for the next round
+	before, waits map[outcomeKey]pendingSync // from the previous pass, and for the next pass
 	lost          []ProducerView
 }
 
@@ -66,7 +67,7 @@ func (r *releasePass) releaseCommands(k *metadata.UnsyncedOutcomes) (releases []
 	synced := map[uint64][]metadata.TxnPartition{}
 	for _, p := range k.Partitions {
 		revision, ok := r.syncedRevision(k.ID, p)
-		if !ok || revision < p.Decisions[0].Revision { // the oldest decision has a later revision by now: nothing to drop
+		if !ok || revision < p.Decisions[0].Revision { // the oldest outcome has a later revision by now: nothing to release
 			continue
 		}
 		if synced[revision] == nil {
@@ -80,7 +81,7 @@ func (r *releasePass) releaseCommands(k *metadata.UnsyncedOutcomes) (releases []
 	return releases
 }
 
-// syncedRevision returns the revision up to which the decisions of a partition may be released.
+// syncedRevision returns the revision up to which the outcomes of a partition may be released.
 func (r *releasePass) syncedRevision(id string, unsynced metadata.PartitionOutcomes) (uint64, bool) {
 	began, ok := r.partitions.Progress(unsynced.At)
 	if !ok || !r.hasAllMarkers(id, unsynced) {
@@ -102,8 +103,8 @@ func (r *releasePass) syncedRevision(id string, unsynced metadata.PartitionOutco
 	return w.revision, true
 }
 
-// hasAllMarkers reports whether the log lacks no marker. The decisions name more than one producer
-// id if the transactional id has used up its epochs.
+// hasAllMarkers reports whether the log has the markers of all its unsynced outcomes. The outcomes
+// have more than one producer id if the transactional id has exhausted its epochs.
 func (r *releasePass) hasAllMarkers(id string, unsynced metadata.PartitionOutcomes) bool {
 	var seen []int64
 	for _, d := range unsynced.Decisions {

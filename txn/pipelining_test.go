@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A revision that ran further ahead of the log would hide a power failure from a commit.
+// If a revision were further ahead of the log, a commit could fail to notice a power loss.
 func TestPipeliningKeepsRevisionsAtMostOneAheadOfTheLog(t *testing.T) {
 	m, at := &stateMachine{t: t, im: metadata.Empty()}, []metadata.TxnPartition{{Partition: 1}}
 	p, _ := m.init(Producer{-1, -1})

@@ -7,21 +7,23 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// A follower can get a batch or a marker before it gets the entry of the metadata log that has led
-// to it. If all disks are restored from snapshots, that entry may be nowhere. A starting broker finds
-// this by comparing its logs with current metadata. After a kill or a power cut it finds nothing,
-// because each entry was synced on a majority before a log was written.
+// This file detects transaction state that was lost in a metadata rollback. A follower can receive
+// a batch or a marker before it receives the entry of the metadata log that caused it. If all disks
+// are then restored from snapshots, no broker may have that entry. A broker detects this at
+// startup, by comparing its logs with current metadata. After a crash or a power loss it finds
+// nothing, because each entry was synced on a majority before any log was written.
 
-// IsAheadOfMetadata reports whether the log has a producer epoch or a decision that the metadata has not
-// reached.
+// IsAheadOfMetadata reports whether the log has a producer epoch or a revision that the metadata
+// has not reached.
 func (l ProducerView) IsAheadOfMetadata() bool {
 	t, ok := l.Image.Txn(l.ID)
 	return ok && (l.Guard.Epoch > t.Epoch || l.Guard.Epoch == t.Epoch && lastRevision(l.Guard) > t.Revision)
 }
 
-// DetectOrphanedTxn reports whether the metadata lacks the beginning of the transaction that is open in the
-// log, given that its leader has verified it. A transaction that only lacks its marker is not meant.
-// inSync says that the log has all markers which the metadata no longer keeps.
+// DetectOrphanedTxn reports whether the metadata has no record that the log's open transaction
+// began, although the partition's leader verified that transaction. A transaction that is only
+// missing its marker is not orphaned. inSync means that the log has the markers of all outcomes
+// that the metadata has released. writtenMillis is the timestamp of the producer's last record.
 func (l ProducerView) DetectOrphanedTxn(inSync bool, writtenMillis int64) bool {
 	t, ok := l.Image.Txn(l.ID)
 	g, unsynced := l.Guard, l.unsyncedOutcomes()
@@ -47,8 +49,8 @@ func (l ProducerView) DetectOrphanedTxn(inSync bool, writtenMillis int64) bool {
 	return inSync && g.LastDecision != producer.DecisionUnknown && (len(t.Partitions) > 0 || writtenMillis > t.UpdatedMillis)
 }
 
-// UsedEpoch returns the highest epoch that no new producer may get. An epoch that a marker has only
-// raised is still free.
+// UsedEpoch returns the highest epoch that must not be given to a new producer. An epoch that has
+// only appeared in a marker which bumped it is still free.
 func (l ProducerView) UsedEpoch(lastSequence int32) int16 {
 	if lastSequence < 0 && l.Guard.First < 0 && lastRevision(l.Guard) == 0 {
 		return l.Guard.Epoch - 1
@@ -56,8 +58,8 @@ func (l ProducerView) UsedEpoch(lastSequence int32) int16 {
 	return l.Guard.Epoch
 }
 
-// OutcomeRecoveryOfOngoing begins the inquiry into a transaction that is ongoing in the metadata, and has ended
-// in a log.
+// OutcomeRecoveryOfOngoing starts the recovery of a transaction that is ongoing in the metadata,
+// but has ended in a log.
 func OutcomeRecoveryOfOngoing(t *metadata.Txn) OutcomeRecovery {
 	q := OutcomeRecovery{Producer: Producer{t.ProducerID, t.Epoch}}
 	if t.Version != 2 {
@@ -66,15 +68,17 @@ func OutcomeRecoveryOfOngoing(t *metadata.Txn) OutcomeRecovery {
 	return q
 }
 
-// RolledBackID is a transactional id of which logs are ahead.
+// RolledBackID is a transactional id whose state in partition logs is newer than its state in the
+// metadata.
 type RolledBackID struct {
-	Txn           *metadata.Txn // as it was when that was found
-	LastUsedEpoch int16         // see Log.UsedEpoch
-	Commit        bool          // Txn is ongoing, and a marker says that it was committed
+	Txn           *metadata.Txn // its state when the rollback was detected
+	LastUsedEpoch int16         // see ProducerView.UsedEpoch
+	Commit        bool          // Txn is ongoing, and a marker shows that it was committed
 }
 
-// SkipUsedEpochs decides on the next step that takes the transactional id, which is now t, beyond the used
-// epochs. It uses up the others too, so the next producer gets a new producer id.
+// SkipUsedEpochs decides on the next step that advances a rolled-back transactional id, whose
+// current state is t, beyond the epochs that the logs have used. It exhausts the remaining epochs
+// too, so the next producer gets a new producer id.
 func (r Rules) SkipUsedEpochs(t *metadata.Txn, o RolledBackID, nowMillis int64) Decision {
 	switch {
 	case t == nil || t.ProducerID != o.Txn.ProducerID || t.Epoch > o.LastUsedEpoch:

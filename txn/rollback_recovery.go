@@ -9,31 +9,34 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Metadata that has gone back in time has forgotten transactions which are open in logs. The leader
-// of such a log asks all partitions for markers of the producer, and commits only if one of them
-// belongs to that very transaction. The markers that it then writes are no evidence, so every leader
-// judges by the same ones, whenever it asks.
+// After a metadata rollback, a log can have an orphaned transaction: it is open in the log, but the
+// metadata no longer knows it. The leader of such a log queries all partitions for the producer's
+// markers, and commits only if one of them is a commit marker of exactly that transaction. The
+// markers that the recovery itself writes do not count as evidence, so every leader decides from
+// the same markers, regardless of when it queries.
 //
-// With transaction version 2, the epoch names the transaction. With the old protocol, a marker in
-// another partition may be that of an earlier or a later transaction, which did not include this
-// partition. It counts only if the metadata knew a transaction with both partitions.
+// With transaction version 2, the producer epoch identifies the transaction. With version 0, a
+// marker in another partition may belong to an earlier or a later transaction, which did not
+// include this partition. Such a marker counts only if the metadata knew a transaction with both
+// partitions.
 
-// recoveredRevision stands for the revision in the marker of a forgotten transaction. No decision has it.
+// recoveredRevision is the revision in the marker that ends an orphaned transaction. No real
+// decision has this revision.
 const recoveredRevision = 1
 
-// MarkerQuery asks a log how a transaction has ended.
+// MarkerQuery asks a partition for the markers that show how a transaction has ended.
 type MarkerQuery struct {
 	Producer Producer // of the transaction's records
-	// AfterRevision is the revision in the last marker before the transaction, or 0. Known is the revision
-	// at which the metadata knew the partition's next transaction, or 0.
+	// AfterRevision is the revision in the last marker before the transaction, or 0. KnownRevision
+	// is the revision at which the metadata knew the partition's next transaction, or 0.
 	AfterRevision, KnownRevision uint64
 	WrittenMillis                int64 // the timestamp of the transaction's last record
 }
 
-// OutcomeSet is a set of ways in which transactions have ended.
+// OutcomeSet is a bit set of transaction outcomes.
 type OutcomeSet uint8
 
-// The members of OutcomeSet.
+// The members of an OutcomeSet.
 const (
 	Aborted OutcomeSet = 1 << iota
 	Committed
@@ -46,26 +49,27 @@ func outcomeSetOf(commit bool) OutcomeSet {
 	return Aborted
 }
 
-// MarkerEvidence is one partition's answer to a MarkerQuery.
+// MarkerEvidence is one partition's result for a MarkerQuery.
 type MarkerEvidence struct {
 	At           metadata.TxnPartition
-	Bumped       OutcomeSet // of the marker that has ended records of the epoch by raising it
-	HasRevisions bool       // the epoch has markers of the old protocol
-	Between      OutcomeSet // of those between AfterRevision and KnownRevision that are not older than the records
-	Next         OutcomeSet // of the first one after KnownRevision
+	Bumped       OutcomeSet // of the marker that ended the epoch's records by bumping the epoch
+	HasRevisions bool       // the epoch has version 0 markers, which carry a revision
+	Between      OutcomeSet // of those between the query's revisions, unless older than the records
+	Next         OutcomeSet // of the first such marker after KnownRevision
 }
 
-// MarkerSearch makes MarkerEvidence of the batches of a log, from some offset on.
+// MarkerSearch collects MarkerEvidence from the batches of a log, starting at any offset.
 type MarkerSearch struct {
 	MarkerQuery
 	Found MarkerEvidence
-	// Complete says that no earlier batch matters. The caller sets it if there is none.
+	// Complete means that no earlier batch can affect the result. The caller sets it if the search
+	// starts at the beginning of the log.
 	Complete bool
 	open     bool // records of the epoch await their marker
-	anchored bool // the next marker after KnownRevision is the first one
+	anchored bool // the next marker after KnownRevision is certain to be the first one
 }
 
-// Read takes the next batch of the question's producer id.
+// Read processes the next batch of the query's producer id.
 func (s *MarkerSearch) Read(b batch.Batch) {
 	m, isMarker := producer.ParseMarker(b)
 	switch ahead := int(b.ProducerEpoch()) - int(s.Producer.Epoch); {
@@ -104,15 +108,16 @@ func (s *MarkerSearch) readRevisionMarker(m producer.Marker) {
 	}
 }
 
-// OutcomeRecovery is what is known of a forgotten transaction before any log is asked.
+// OutcomeRecovery determines the outcome of an orphaned transaction. It holds the query for the
+// other partitions, and what the metadata still knows about the transaction.
 type OutcomeRecovery struct {
 	MarkerQuery
-	fromMetadata  MarkerEvidence          // what the metadata says in place of a marker
+	fromMetadata  MarkerEvidence          // evidence from the metadata, which counts like a marker
 	txnPartitions []metadata.TxnPartition // of the transaction that was ongoing at KnownRevision
 }
 
-// NewOutcomeRecovery begins the inquiry into the transaction that is open in l. The ledger is that of
-// recovered metadata, or empty.
+// NewOutcomeRecovery starts the recovery of the transaction that is open in l. unsyncedTxns holds
+// the unsynced outcomes of recovered metadata, or is empty.
 func NewOutcomeRecovery(l ProducerView, unsyncedTxns metadata.UnsyncedTxns, writtenMillis int64) OutcomeRecovery {
 	q := OutcomeRecovery{
 		Producer: Producer{l.ProducerID, l.Guard.Epoch}, AfterRevision: lastRevision(l.Guard), WrittenMillis: writtenMillis,
@@ -154,8 +159,9 @@ func lastRevision(g producer.TxnGuard) uint64 {
 	return g.LastDecision
 }
 
-// Resolve returns the marker that ends the transaction. It is an abort if the outcome is not known.
-// It raises the epoch, so that a producer which still runs cannot go on as if nothing had happened.
+// Resolve returns the marker that ends the transaction, given the evidence from all partitions. The
+// marker is an abort if the outcome is not known. It bumps the epoch, which fences a producer that
+// is still running.
 func (q OutcomeRecovery) Resolve(found []MarkerEvidence) (d metadata.TxnDecision, known bool) {
 	all := q.fromMetadata
 	for _, e := range found {

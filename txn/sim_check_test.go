@@ -8,7 +8,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// check looks at what readers of committed records see. At the end nothing may be missing, and nothing held back.
+// check verifies what read_committed consumers see. At the end, no committed record may be missing
+// or blocked by an open transaction.
 func (s *sim) check(end bool) {
 	seen := map[string]int{}
 	for i, l := range s.parts {
@@ -43,7 +44,8 @@ func (s *sim) checkTxn(x *simTxn, seen map[string]int, end bool) {
 		}
 	}
 	for v := range x.late {
-		// A late write of the old protocol may get into the next transaction of the same epoch, never of the new one.
+		// With transaction version 0, a late write may enter the next transaction of the same
+		// epoch. With version 2 it never may.
 		if seen[v] > 0 && !x.old && x.decided != "commit" {
 			s.t.Errorf("%s came late and is seen", v)
 		}

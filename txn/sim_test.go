@@ -20,11 +20,14 @@ import (
 
 var seeds = flag.Int("seeds", 150, "runs of the simulation")
 
-// TestSimulation runs transactional producers, their zombies, coordinators that change at any step and the real logs of
-// partitions against each other: writes and markers are late, doubled and lost, every broker's image is as old as it
-// likes, and between a question about a transaction and the append that follows anything may happen. What must hold:
-// readers of committed records see all of a committed transaction or nothing, never an aborted record, and in the end
-// every log is stable to its end.
+// TestSimulation runs transactional producers and their zombies against real partition logs, while
+// the coordinator can change at any step. Writes and markers are delayed, duplicated and lost, each
+// broker's image can be arbitrarily stale, and anything may happen between the verification of a
+// transaction and the append that follows.
+//
+// The invariants are that read_committed consumers see either all of a committed transaction or
+// none of it, that they never see an aborted record, and that the last stable offset of every log
+// finally reaches its end.
 func TestSimulation(t *testing.T) {
 	for seed := range *seeds {
 		s := newSim(t, uint64(seed))
@@ -50,17 +53,17 @@ type sim struct {
 	rand  *rand.Rand
 	rules Rules
 	index uint64
-	log   []*metadata.Image // every image there was
-	at    [simBrokers]int   // which of them a broker has
-	set   [simBrokers]int   // which of them its partitions have: the same, or an older one
-	lead  int               // broker that coordinates
+	log   []*metadata.Image // all images so far
+	at    [simBrokers]int   // the index in log of each broker's image
+	set   [simBrokers]int   // the image that its partitions have applied: the same, or an older one
+	lead  int               // the coordinator
 	term  int32
 	nowMs int64
 	ids   int64
 
 	parts         [simPartitions]*commitlog.Log
 	leads         [simPartitions]int              // broker that can append
-	leaderChanges [simPartitions]*simLeaderChange // of leaderships, under way
+	leaderChanges [simPartitions]*simLeaderChange // in progress
 	clients       []*simClient
 	writes        []*simWrite
 	markers       []*simMarker
@@ -71,10 +74,10 @@ type sim struct {
 // simTxn is one transaction as its producer knows it.
 type simTxn struct {
 	name      string
-	acked     []string // records it was told are written, in time
-	committed bool     // the producer was told so
-	decided   string   // what the image said when it was decided: "", commit, abort
-	old       bool     // of the old protocol
+	acked     []string // records that were acknowledged in time
+	committed bool     // the commit was acknowledged to the producer
+	decided   string   // the outcome in the image: "", commit or abort
+	old       bool     // transaction version 0
 	producer  Producer
 	late      map[string]bool
 }
@@ -98,14 +101,15 @@ type simWrite struct {
 	part     int
 	seq      int32
 	value    string
-	guard    *producer.TxnGuard // asked already
+	guard    *producer.TxnGuard // set once the write has been verified
 	at       int                // broker with the guard
-	image    int                // that the answer is of: the broker's partitions have it before the write
+	image    int                // of the verification; the partitions apply it before the write
 	late     bool               // nobody waits for it any more
 }
 
-// simLeaderChange makes a broker leader of a partition, in the metadata from an image on. The one before goes on until its own
-// partitions have that image, and all it writes until the new one's have it is copied.
+// simLeaderChange makes a broker the leader of a partition, starting with a given image. The
+// previous leader continues until its own partitions have applied that image, and everything that
+// it writes before the new leader has applied it is replicated.
 type simLeaderChange struct{ broker, at int }
 
 type simMarker struct {
@@ -162,7 +166,7 @@ func (s *sim) propose(broker int, c metadata.Command) error {
 	return err
 }
 
-// recordDecision remembers what was decided of whom.
+// recordDecision records the outcome that was decided for a simulated transaction.
 func (s *sim) recordDecision(p metadata.PrepareTxn) {
 	t, ok := s.latest().Txn(p.ID)
 	if !ok || !t.State.Prepared() || t.Revision != s.index && t.Revision != p.Revision+1 {
@@ -175,13 +179,14 @@ func (s *sim) recordDecision(p metadata.PrepareTxn) {
 	}
 }
 
-// matches tells that the decision is about this transaction: it has the epoch of it, or the one before.
+// matches reports whether the decision in t is about this transaction, which then has t's epoch or
+// the previous one.
 func (x *simTxn) matches(t *metadata.Txn) bool {
 	return x.producer.ID == t.ProducerID && (x.producer.Epoch == t.Epoch || x.producer.Epoch == t.Epoch-1)
 }
 
-// decideAndApply is the shell's loop: decide on a broker's image, again after a conflict, and with a fresh image before an answer that
-// needs no command.
+// decideAndApply imitates the coordinator's loop: it decides on a broker's image, decides again
+// after a conflict, and refreshes the image before it returns a response that needs no command.
 func (s *sim) decideAndApply(broker int, id string, decide func(t *metadata.Txn, fresh int64) (Decision, error)) (Producer, error) {
 	fresh, certain := int64(-1), false
 	for range 20 {
@@ -247,8 +252,8 @@ func (s *sim) changeLeader(part int) {
 	}
 }
 
-// leader is the broker that leads a partition; false while the one before knows that it does no more, and the next one does
-// not yet know that it does.
+// leader returns the broker that leads a partition. It returns false if the previous leader has
+// already resigned, and the next one has not yet applied the change.
 func (s *sim) leader(part int) (int, bool) {
 	m := s.leaderChanges[part]
 	switch {
@@ -263,7 +268,8 @@ func (s *sim) leader(part int) (int, bool) {
 	return s.leads[part], true
 }
 
-// coordinate sends markers for what the coordinator's image says is decided, and completes what has all of them.
+// coordinate sends markers for the prepared transactions in the coordinator's image, and completes
+// those that have all their markers.
 func (s *sim) coordinate() {
 	for t := range s.image(s.lead).ActiveTxns() {
 		if !t.State.Prepared() {
@@ -291,7 +297,8 @@ func (s *sim) timeout() {
 	}
 }
 
-// stepMarker takes one step of a marker at the partition's leader: guard and image, then the append.
+// stepMarker runs one step of a marker at the partition's leader: first reading the guard and the
+// image, then the append.
 func (s *sim) stepMarker(i int) {
 	m := s.markers[i]
 	l := s.parts[m.part.Partition]
@@ -332,7 +339,7 @@ func (s *sim) stepMarker(i int) {
 		s.markers = slices.Delete(s.markers, i, i+1)
 	case errors.As(err, new(*producer.EpochError)):
 		s.acknowledgeMarker(i)
-	default: // tried again
+	default: // retried later
 	}
 }
 
@@ -343,7 +350,8 @@ func (s *sim) producerOf(broker int, m *simMarker) int64 {
 	return -1
 }
 
-// acknowledgeMarker tells the coordinator, unless the answer is lost; the marker itself may come again.
+// acknowledgeMarker reports a written marker to the coordinator, unless the response is lost. The
+// marker request itself may be delivered again.
 func (s *sim) acknowledgeMarker(i int) {
 	m := s.markers[i]
 	if s.rand.IntN(10) > 0 {
@@ -392,7 +400,8 @@ func (s *sim) init(c *simClient, before Producer) {
 	}
 }
 
-// send writes a record to a partition: the old protocol adds it first. The write is delivered now, later, or both.
+// send writes a record to a partition, which version 0 first adds to the transaction. The write is
+// delivered now, later, or both.
 func (s *sim) send(c *simClient) {
 	part := s.rand.IntN(simPartitions)
 	at := metadata.TxnPartition{Topic: topicID(), Partition: int32(part)}
@@ -412,7 +421,7 @@ func (s *sim) send(c *simClient) {
 		client: c, txn: c.txn, producer: c.producer, part: part, seq: c.seq[part],
 		value: fmt.Sprintf("%s#%d", c.txn.name, len(c.txn.acked)+len(c.txn.late)),
 	}
-	if s.rand.IntN(6) == 0 { // the producer gives up waiting; the write may come at any time
+	if s.rand.IntN(6) == 0 { // the producer times out; the write may still arrive at any time
 		w.late = true
 		c.txn.late[w.value] = true
 		s.writes = append(s.writes, w)
@@ -424,7 +433,7 @@ func (s *sim) send(c *simClient) {
 		case err == nil:
 			c.seq[part]++
 			c.txn.acked = append(c.txn.acked, w.value)
-			if s.rand.IntN(6) == 0 { // the network repeats it
+			if s.rand.IntN(6) == 0 { // the network duplicates it
 				again := *w
 				again.late, again.guard = true, nil
 				s.writes = append(s.writes, &again)
@@ -545,7 +554,8 @@ func (s *sim) end(c *simClient) {
 	}
 }
 
-// abandon aborts the transaction after a write without an answer, and goes on with a new epoch, as clients do.
+// abandon aborts the transaction after a write that got no response, and continues with a new
+// epoch, as clients do.
 func (s *sim) abandon(c *simClient) {
 	if !c.old {
 		return // the next end is an abort
@@ -561,13 +571,13 @@ func (s *sim) abandon(c *simClient) {
 	s.reinit(c)
 }
 
-// reinit: the producer asks for a new epoch, or finds out that it is a zombie.
+// reinit makes the producer request a new epoch, or find out that it is a zombie.
 func (s *sim) reinit(c *simClient) {
 	c.txn, c.recovers = nil, true
 	s.init(c, c.producer)
 }
 
-// drain lets everything that is under way arrive, with no more faults.
+// drain delivers everything that is in flight, without further faults.
 func (s *sim) drain() {
 	for _, c := range s.clients {
 		c.dead = true

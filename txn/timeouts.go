@@ -6,10 +6,11 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// TimeoutTracker aborts transactions that time out. It measures monotonic time since this coordinator first saw a transaction. So a
-// wall-clock step aborts nothing, and a new coordinator restarts all timeouts.
+// TimeoutTracker finds the transactions that have timed out. It measures monotonic time since this
+// coordinator first saw a transaction. So a jump of the wall clock aborts nothing, and a new
+// coordinator restarts all timeouts.
 //
-// The zero TimeoutTracker is ready. It is not safe for concurrent use.
+// The zero value is ready to use. It is not safe for concurrent use.
 type TimeoutTracker struct{ seen map[string]openTxnTimer }
 
 type openTxnTimer struct {
@@ -54,13 +55,15 @@ func (r Rules) timeout(t *metadata.Txn) time.Duration {
 	return d
 }
 
-// unsyncedOutcomeGrace delays the expiry of a transactional id while the metadata still keeps outcomes of its
-// transactions (see OutcomeReleaser), because they would be dropped with the id. The delay is limited,
-// because a leader never releases an outcome that its own snapshot lacked.
+// unsyncedOutcomeGrace delays the expiration of a transactional id while the metadata still has
+// unsynced outcomes of its transactions (see OutcomeReleaser), because they would be removed with
+// the id. The delay is limited, because a leader never releases an outcome that was missing from
+// its own metadata snapshot.
 const unsyncedOutcomeGrace = 7 * 24 * time.Hour
 
-// ExpiredIDs returns up to limit commands that remove transactional ids unused for longer than Expiry.
-// cutoff returns the time since which the cluster has run for a duration.
+// ExpiredIDs returns up to limit commands that remove the transactional ids which have been unused
+// for longer than Expiry. cutoff(d) returns the time since which the cluster has been running for
+// d, not counting downtime.
 func (r Rules) ExpiredIDs(im *metadata.Image, cutoff func(time.Duration) time.Time, limit int) (out []metadata.Command) {
 	if r.Expiry <= 0 {
 		return nil

@@ -1,35 +1,53 @@
-// Package txn decides about transactions: who owns a transactional id, what is in its transaction, how it ends. The state is
-// metadata.Txn in the image, and changes only by the commands decided on here (decide, propose, apply): so a new coordinator has
-// nothing to load, and two that decide at the same time are kept apart by the revision that each command carries. The loser decides
-// again.
+// Package txn implements the state machine of transactions: which producer owns a transactional id,
+// which partitions are in its transaction, and how the transaction ends. The state is a
+// metadata.Txn in the metadata image. Rules turns a request into a command, the coordinator
+// proposes that command to the metadata log, and every broker applies it. A new coordinator
+// therefore has no state to load. Each command carries the revision that it was based on, so if two
+// brokers decide concurrently, only one command is applied, and the other broker decides again.
 //
-// The package is pure: time and fresh producer ids are handed in.
+// The package does no I/O. The caller passes in the time and unused producer ids. Package
+// txn/coordinator executes the decisions.
 //
-// Two protocols are served. With the old one (transaction version 0) a producer keeps its epoch from one transaction to the next,
-// and a partition's leader asks before it takes a transaction's first write. With version 2 (KIP-890) the epoch goes up with every
-// transaction, so that nothing late can get into the next one.
+// # Protocol versions
 //
-// The states of a transactional id are Kafka's, and answer requests as follows:
+// With transaction version 0, a producer keeps its epoch from one transaction to the next, and a
+// partition's leader verifies a transaction before it accepts its first write. With version 2
+// (KIP-890), every transaction bumps the epoch, so that no late write can enter the next one.
 //
-//   - Empty: InitProducerId gives the next epoch, and the first partition makes the id Ongoing.
-//     EndTxn gets INVALID_TXN_STATE, but an abort in version 5 raises the epoch.
+// # States
+//
+// The states of a transactional id are Kafka's, and handle requests as follows:
+//
+//   - Empty: InitProducerId assigns the next epoch, and the first partition makes the id Ongoing.
+//     EndTxn gets INVALID_TXN_STATE, except that an abort in request version 5 bumps the epoch.
 //   - Ongoing: EndTxn leads to PrepareCommit or PrepareAbort. InitProducerId and the timeout abort
-//     with a higher epoch.
+//     the transaction with a higher epoch.
 //   - PrepareCommit and PrepareAbort: InitProducerId and new partitions wait, or else get
-//     CONCURRENT_TRANSACTIONS. A repeated EndTxn succeeds, and the opposite outcome gets
+//     CONCURRENT_TRANSACTIONS. A retried EndTxn succeeds, and the opposite outcome gets
 //     INVALID_TXN_STATE.
-//   - CompleteCommit and CompleteAbort: as Empty, except that EndTxn counts as a repetition unless
-//     it has version 5 and the raised epoch.
+//   - CompleteCommit and CompleteAbort: like Empty, except that EndTxn counts as a retry unless it
+//     has request version 5 and the bumped epoch.
 //
-// Every change except adding a partition raises the id's revision. A leader writes a marker only
+// # Markers
+//
+// Every change except adding a partition increases the id's revision. A leader writes a marker only
 // while its own image has the revision of the decision, and only if the producer's transaction in
 // the log has not changed since that check. The same holds for a transaction's first record in a
-// partition. A leader refuses a batch of a higher epoch while a transaction of an older epoch is
-// open, and no later marker ends that transaction.
+// partition. A leader rejects a batch of a higher epoch while a transaction of an older epoch is
+// open, and no later marker ends that transaction. ProducerView has the rules for markers.
 //
-// A leader releases a kept decision once the ISR has synced the log and the ELR is empty. The
-// release is an AddToTxn command at the revision of the decision. Every version of Karst refuses
+// The outcome of a completed transaction stays in the metadata, so that a marker which is destroyed
+// by a power loss can be written again. A leader releases this unsynced outcome once the ISR has
+// synced the log and the partition has no eligible leader replicas (ELR); see OutcomeReleaser. The
+// release is an AddToTxn command at the revision of the decision. Every version of Karst rejects
 // that command, so the image and its checksum stay the same on old and new brokers.
+//
+// # Related mechanisms
+//
+//   - TimeoutTracker aborts transactions that time out, and Rules.ExpiredIDs removes unused ids.
+//   - PlanIDEviction evicts idle ids early if they exceed their memory budget.
+//   - PartitionsToSync selects the partitions that must be synced before a commit.
+//   - OutcomeRecovery ends the transactions that were lost in a metadata rollback.
 package txn
 
 import (
@@ -40,7 +58,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// The errors with which requests are refused. Most are fatal for a client, so a coordinator
+// The errors with which requests are rejected. Most are fatal for a client, so a coordinator
 // confirms that its metadata is current before it returns one of them.
 var (
 	ErrUnknownProducer = errors.New("the producer id does not match the transactional id")                // INVALID_PRODUCER_ID_MAPPING
@@ -51,11 +69,11 @@ var (
 	ErrNotFound        = errors.New("there is no such transactional id")                                  // TRANSACTIONAL_ID_NOT_FOUND
 )
 
-// ErrRecordsLost refuses a commit whose records may have been lost in a power failure; see
+// ErrRecordsLost rejects a commit whose records may have been destroyed by a power loss; see
 // PartitionsToSync. The producer must abort.
 var ErrRecordsLost = errors.New("records or offsets of the transaction may have been lost in a power failure")
 
-// ErrTooManyIDs refuses a new transactional id until idle ones have been dropped. Clients retry.
+// ErrTooManyIDs rejects a new transactional id until idle ones have been evicted. Clients retry.
 var ErrTooManyIDs = errors.New("the cluster has reached its limit of transactional ids")
 
 // MaxEpoch is the highest epoch that a producer is given. The one remaining int16 value is reserved
@@ -82,20 +100,22 @@ type Producer struct {
 	Epoch int16
 }
 
-// Decision is the result of a rule. At most one of Command, NeedID and Wait is set. If none is, Response is final.
+// Decision is the result of a rule. At most one of Command, NeedID and Wait is set. If none is,
+// Response is final.
 type Decision struct {
-	Command     metadata.Command // propose it, then Response is final unless DecideAgain; on a conflict, decide again
+	Command     metadata.Command // propose it; Response is then final unless DecideAgain or a conflict
 	NeedID      bool             // decide again with an unused producer id
 	Wait        bool             // a transaction is being completed: decide again when it is over
 	DecideAgain bool             // once the command is applied, decide again
 	Response    Producer         // the client's producer id and epoch from now on
 }
 
-// Done reports whether there is nothing to propose or wait for. Answer is then final, provided that the image was current.
+// Done reports whether there is nothing to propose or wait for. Response is then final, provided
+// that the image was current.
 func (d Decision) Done() bool { return d.Command == nil && !d.NeedID && !d.Wait }
 
-// InitRequest is an InitProducerId request with a transactional id. The previous producer with that id is
-// fenced, and its transaction aborted.
+// InitRequest is an InitProducerId request with a transactional id. The previous producer with that
+// id is fenced, and its transaction is aborted.
 type InitRequest struct {
 	ID            string
 	TimeoutMillis int32
@@ -104,7 +124,7 @@ type InitRequest struct {
 	NowMillis     int64    // wall clock
 }
 
-// Init decides on InitProducerId. t is nil for a transactional id that is not there.
+// Init decides on an InitProducerId request. t is nil if the transactional id does not exist.
 //
 // Error: ErrFenced.
 func (r Rules) Init(t *metadata.Txn, q InitRequest) (Decision, error) {
@@ -182,8 +202,8 @@ func abortAndFence(t *metadata.Txn, last int16, nowMillis int64) metadata.Comman
 	}
 }
 
-// AddRequest is an AddPartitionsToTxn or AddOffsetsToTxn request or, with Version 2, the first write to a
-// partition.
+// AddRequest is an AddPartitionsToTxn or AddOffsetsToTxn request or, with Version 2, the first
+// write to a partition.
 type AddRequest struct {
 	Producer   Producer
 	Partitions []metadata.TxnPartition
@@ -191,8 +211,8 @@ type AddRequest struct {
 	NowMillis  int64
 }
 
-// Add decides on adding partitions to the transaction of a producer, which begins with its first
-// partition. The answer is empty.
+// Add decides on adding partitions to a producer's transaction. The first partition begins the
+// transaction. The decision has no Response.
 //
 // Errors: ErrUnknownProducer, ErrFenced.
 func (r Rules) Add(t *metadata.Txn, q AddRequest) (Decision, error) {
@@ -226,8 +246,8 @@ func checkCurrentProducer(t *metadata.Txn, p Producer) (Decision, error) {
 	return Decision{}, nil
 }
 
-// Verify reports whether a partition is in the open transaction of the producer: what a partition's leader asks before the first
-// write of a transaction of the old protocol (KIP-890).
+// Verify returns nil if a partition is in the producer's open transaction. With transaction version
+// 0, a partition's leader checks this before a transaction's first write (KIP-890).
 //
 // Errors: ErrUnknownProducer, ErrFenced, ErrBusy, ErrNotInTxn.
 func (r Rules) Verify(t *metadata.Txn, p Producer, at metadata.TxnPartition) error {

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// stateMachine applies what is decided at once.
+// stateMachine applies each decided command immediately.
 type stateMachine struct {
 	t     *testing.T
 	im    *metadata.Image
@@ -77,7 +77,8 @@ func newStateMachine(t *testing.T, r Rules) *stateMachine {
 
 func none() Producer { return Producer{-1, -1} }
 
-// TestEpochExhaustionAssignsANewProducerID in both protocols, also by way of a fence, and the old id is of no use any more.
+// This holds for both protocol versions, and also if fencing exhausts the epochs. The old producer
+// id is rejected afterwards.
 func TestEpochExhaustionAssignsANewProducerID(t *testing.T) {
 	for _, bump := range []bool{true, false} {
 		m := newStateMachine(t, Rules{MaxEpoch: 3})
@@ -119,7 +120,8 @@ func TestEpochExhaustionAssignsANewProducerID(t *testing.T) {
 	}
 }
 
-// TestProducerRecoversWithAnEpochBump is KIP-360: with the current epoch, again when the answer was lost, and not with an older one.
+// KIP-360: InitProducerId succeeds with the current epoch, and again if the response was lost, but
+// not with an older epoch.
 func TestProducerRecoversWithAnEpochBump(t *testing.T) {
 	m := newStateMachine(t, Rules{})
 	p, _ := m.init(none())
@@ -175,7 +177,7 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 
 func second(_ Producer, err error) error { return err }
 
-// TestTimeoutUsesMonotonicTimeSinceFirstObserved, not by wall clocks, and gives a new coordinator's clock a full term.
+// The wall clock does not affect timeouts, and a new coordinator restarts them.
 func TestTimeoutUsesMonotonicTimeSinceFirstObserved(t *testing.T) {
 	m := newStateMachine(t, Rules{MaxTimeout: time.Hour})
 	p, _ := m.init(none())
@@ -204,7 +206,6 @@ func TestTimeoutUsesMonotonicTimeSinceFirstObserved(t *testing.T) {
 	}
 }
 
-// TestOnlyIdleTransactionalIDsExpire.
 func TestOnlyIdleTransactionalIDsExpire(t *testing.T) {
 	m := newStateMachine(t, Rules{Expiry: time.Minute})
 	p, _ := m.init(none())

@@ -11,8 +11,9 @@ import (
 	"sync"
 )
 
-// fakeDB is a database in memory that knows the statements of this package and "INSERT INTO results", one transaction at a
-// time. The real ones are tested in the module interop.
+// fakeDB is an in-memory database that runs one transaction at a time. It supports only the
+// statements of this package and "INSERT INTO results". Real databases are tested in the module
+// interop.
 type fakeDB struct {
 	tx      sync.Mutex
 	offsets map[string][2]int64 // next offset, generation

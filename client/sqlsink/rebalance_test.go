@@ -35,7 +35,7 @@ func start(t *testing.T, b *karsttest.Broker, o Options) (stop func() error) {
 	return stop
 }
 
-// reaches waits until the database has n results, for some time at most.
+// reaches waits until the database has n results, or until the timeout.
 func (f *fakeDB) reaches(n int, within time.Duration) bool {
 	for end := time.Now().Add(within); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
 		f.tx.Lock()
@@ -62,7 +62,8 @@ func (p *pauser) OnFetchRecordUnbuffered(_ *Record, polled bool) {
 
 func (p *pauser) pause() { p.once.Do(func() { close(p.paused); <-p.resume }) }
 
-// A second process comes and goes while the first one holds polled records, as in a rolling restart.
+// A second process joins and leaves the group while the first one holds polled records, as in a
+// rolling restart.
 func TestRevokedAndReassignedPartitionIsStoredOnce(t *testing.T) {
 	const n = 40
 	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("in", 4))
@@ -163,7 +164,7 @@ func TestRecordsBelowTheStoredOffset(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		from progress
-		want []int64 // nil: refused
+		want []int64 // nil: an error is expected
 	}{
 		{"nothing stored", progress{next: -1, epoch: -1}, []int64{0, 1, 2}},
 		{"read again", progress{next: 2, epoch: 4}, []int64{2}},

@@ -36,7 +36,7 @@ import (
 // Record is one record.
 type Record = kgo.Record
 
-// Placeholders are how a database marks arguments in a statement.
+// Placeholders is the syntax that a database uses for the parameters of a statement.
 type Placeholders int8
 
 // The placeholder styles of MySQL, MariaDB and SQLite, and of PostgreSQL.
@@ -60,9 +60,9 @@ type Options struct {
 	// MaxRecords is how many records are stored in one transaction at most; 0: 500.
 	MaxRecords int
 	Extra      []kgo.Opt // more options of franz-go
-	// Report, if set, gets the errors that do not end Run: the member was dropped and joins again,
-	// the log was truncated and reading continues at its new end (kgo.ErrDataLoss), or the brokers
-	// keep closing or rejecting new connections.
+	// Report, if set, receives the errors that do not end Run: the member was removed from the
+	// group and is rejoining, the log was truncated and reading continues at its new end
+	// (kgo.ErrDataLoss), or the brokers keep closing or rejecting new connections.
 	Report func(error)
 }
 
@@ -71,8 +71,8 @@ type Sink struct {
 	o       Options
 	store   store
 	opts    []kgo.Opt
-	cl      *kgo.Client   // of Run
-	started chan struct{} // closed when cl and the table are there
+	cl      *kgo.Client   // created by Run
+	started chan struct{} // closed once cl and the table exist
 
 	mu struct {
 		sync.Mutex
@@ -85,7 +85,7 @@ type Sink struct {
 	}
 }
 
-// progress says up to which offset a partition's records are stored in the database.
+// progress is the offset up to which a partition's records are stored in the database.
 type progress struct {
 	next  int64 // the offset that the database has, -1: none yet
 	epoch int32 // the leader epoch of the record before next, -1: not known
@@ -106,7 +106,7 @@ type topicPartition struct {
 	partition int32
 }
 
-// New makes a Sink. It connects to nothing before Run.
+// New creates a Sink. It opens no connection before Run.
 func New(o Options) (*Sink, error) {
 	switch {
 	case o.DB == nil || o.Handle == nil:
@@ -137,7 +137,7 @@ func New(o Options) (*Sink, error) {
 }
 
 // Run reads and stores records until ctx ends, which is not an error. It fails if Handle or the
-// database do, or if the brokers refuse the sink permanently, for example for a missing permission.
+// database fails, or if the brokers return a permanent error, for example for a missing permission.
 func (s *Sink) Run(ctx context.Context) error {
 	err := s.store.create(ctx, s.o.DB)
 	if ctx.Err() != nil {
@@ -253,7 +253,7 @@ func (s *Sink) claim(ctx context.Context, given map[string]map[int32]kgo.Offset)
 				return err
 			})
 			if ctx.Err() != nil {
-				return nil, ctx.Err() // a rebalance, whatever the driver calls it; the client claims again
+				return nil, ctx.Err() // a rebalance, whichever error the driver returns; the client calls claim again
 			}
 			if err != nil {
 				return nil, s.claimFailed(fmt.Errorf("sqlsink: cannot take ownership of %s-%d in the database: %w",
@@ -291,7 +291,7 @@ func (s *Sink) claimFailed(err error) error {
 	return claimError{err}
 }
 
-// inTx commits what f did, or rolls it back.
+// inTx runs f in a database transaction. It commits if f succeeds, and rolls back otherwise.
 func inTx(ctx context.Context, db *sql.DB, f func(*sql.Tx) error) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {

@@ -24,7 +24,8 @@ func TestEveryRecordIsStoredOnce(t *testing.T) {
 	defer func() { _ = db.Close() }()
 	broken := errors.New("the process dies here")
 	var handled atomic.Int64
-	// Three processes in turn die in the middle of a transaction of the database; others run beside them and take over.
+	// Three processes crash one after another in the middle of a database transaction. Other
+	// processes run concurrently and take over.
 	for round := range 3 {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		done := make(chan error, 2)
@@ -105,7 +106,8 @@ func insert(ctx context.Context, tx *sql.Tx, rs []*Record) error {
 	return nil
 }
 
-// The client begins before it is handed to Run: what it is given meanwhile waits for it, and for the table.
+// The franz-go client starts before Run has stored it. An assignment that arrives in the meantime
+// waits for the client and for the table.
 func TestPartitionOwnershipIsNotTakenBeforeRun(t *testing.T) {
 	_, db := newFakeDB()
 	defer func() { _ = db.Close() }()

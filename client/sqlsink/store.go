@@ -16,7 +16,7 @@ type store struct {
 	placeholders Placeholders
 }
 
-// errFenced: the partition belongs to another process now.
+// errFenced means that another process now owns the partition.
 var errFenced = errors.New("the partition belongs to another member of the group")
 
 // statement substitutes the table name and the database's placeholders.

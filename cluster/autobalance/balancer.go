@@ -1,13 +1,14 @@
-// Package autobalance decides what karst.balance=auto moves, and when. It is pure: the controller calls
-// Auto.Step once a second, and proposes the commands.
+// Package autobalance decides which partitions karst.balance=auto reassigns, and when. It does no
+// I/O: the controller calls Balancer.Step once a second, and proposes the commands that it returns.
 //
-// Only three causes make a plan: a broker that has been dead for long, a new broker that has not
-// received its share of the replicas yet, and a disk that is nearly full. Sizes and traffic alone
-// move nothing, so a balanced cluster stays as it is, and so do replicas that a user has placed. A
-// plan is carried out a few moves at a time.
+// Only three events trigger a plan: a broker has been dead for a long time, a new broker has not
+// received its share of the replicas yet, or a disk is nearly full. Partition sizes and traffic
+// alone trigger nothing, so a balanced cluster stays as it is, and so do replicas that a user has
+// placed. A plan is executed a few reassignments at a time.
 //
-// The image records which moves are automatic, and which brokers have had their share. Only the
-// rest of the plan is in memory. A new controller lets the running moves end, and plans anew.
+// The metadata image records which reassignments are automatic, and which brokers have received
+// their share. Only the queue of reassignments that have not started is in memory. A new controller
+// lets the running reassignments finish, and then makes a new plan.
 package autobalance
 
 import (
@@ -25,67 +26,68 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// returnCooldown is how long a replica is not moved back to a broker that balancing has taken it
-// from.
+// returnCooldown is how long a replica is not reassigned to a broker from which the balancer has
+// removed it.
 const returnCooldown = time.Hour
 
-// diskReportDelay is how long it takes until the space of a deleted file shows in the brokers' disk
+// diskReportDelay is how long it takes for the space of a deleted file to show in the brokers' disk
 // reports.
 const diskReportDelay = 15 * time.Second
 
-// Input is the input of Auto.Step. Its functions Usage and StoreAvailable may be slow, so Step
+// Input is the input of Balancer.Step. Its functions Usage and StoreAvailable may be slow, so Step
 // calls them only when it needs their results.
 type Input struct {
 	Now     time.Time
 	View    controller.View
 	DeadFor func(metadata.BrokerID) time.Duration // how long a fenced broker has been dead
-	// Usage returns the sizes of partitions and disks. trouble says why they are incomplete or
-	// why a disk is unhealthy, and is empty otherwise. Unless fresh is set, the sizes may be a few
-	// seconds old.
+	// Usage returns the sizes of partitions and disks. problem explains why the sizes are
+	// incomplete or why a disk is unhealthy, and is empty otherwise. Unless fresh is set, the sizes
+	// may be a few seconds old.
 	Usage          func(fresh bool) (m controller.Usage, problem string)
 	StoreAvailable func() bool
 }
 
-// Decision is the result of one call of Auto.Step.
+// Decision is the result of one call of Balancer.Step.
 type Decision struct {
 	// Commands are proposed one after the other. After a failure the rest are dropped, and a later
 	// step decides again.
 	Commands []metadata.Command
-	// Planned summarizes a new plan with moves, if this step has made one. It is only for logging.
+	// Planned summarizes the plan that this step has made, if it has any reassignments. It is only
+	// for logging.
 	Planned *placement.Summary
 }
 
-// Status says what the balancer is doing. Its texts never name a topic.
+// Status describes what the balancer is doing. Its texts never name a topic.
 type Status struct {
 	Cause            string // why the running or waiting plan was made
-	Paused           string // why no move begins
-	Running, Waiting int    // numbers of moves
+	Paused           string // why no reassignment can start
+	Running, Waiting int    // numbers of reassignments
 }
 
-// Balancer is the balancer of one controller. The zero value is ready.
+// Balancer holds the balancing state of one controller. The zero value is ready to use.
 type Balancer struct {
 	Status
 	availability  map[metadata.BrokerID]availability
 	plannedStates map[metadata.BrokerID]brokerState // the brokers' states when the plan was made
 	goal          placement.Goal
-	queue         []placement.Reassignment // moves of the plan that have not been seen to begin
-	// evenPlan is set while the plan is one that gives every broker its share of the replicas. When
-	// it ends, the image records these brokers as balanced.
+	queue         []placement.Reassignment // planned reassignments not yet seen to start
+	// evenPlan is set while the current plan is one that gives every broker its share of the
+	// replicas. When that plan finishes, the image records these brokers as balanced.
 	evenPlan bool
 	// blockedByStrays lists the new brokers that cannot take their full share of the replicas,
 	// because stray logs (logs no longer assigned to the broker) fill their disks. These brokers
 	// are not recorded as balanced, so they get the remaining replicas once the space is free.
 	blockedByStrays []metadata.BrokerID
 	nextCheck       time.Time // when to check next whether a plan is needed
-	spaceFreedAt    time.Time // when the disks will show what the last moves have removed
+	spaceFreedAt    time.Time // when the disk reports will reflect the last reassignments
 	removed         []removedReplica
 }
 
-// removedReplica identifies a replica that the balancer has moved off a broker.
+// removedReplica identifies a replica that the balancer has removed from a broker.
 type removedReplica struct {
 	controller.TopicPartition
 	broker int32
-	goal   placement.Goal // the goal of the plan that moved the replica
+	goal   placement.Goal // the goal of the plan that removed the replica
 	at     time.Time
 }
 
@@ -98,15 +100,16 @@ type step struct {
 	image   *metadata.Image
 	brokers map[metadata.BrokerID]brokerState
 	running []reassignment
-	// needNewTarget are the running moves that cannot be cancelled although their target includes a dead
-	// broker. The next plan gives them another target.
+	// needNewTarget lists the running reassignments that cannot be cancelled although their target
+	// includes a dead broker. The next plan gives them another target.
 	needNewTarget  []*metadata.Partition
-	started        int   // how many queued moves this step starts
-	cannotCatchUp  bool  // producers write to a running move as fast as it may copy
-	storeAvailable *bool // whether the object store answers; nil: not asked yet
+	started        int   // how many queued reassignments this step starts
+	cannotCatchUp  bool  // producers write to a reassigned partition at the throttle rate or faster
+	storeAvailable *bool // whether the object store responds; nil until checked
 }
 
-// Step checks the running moves, plans new ones if needed, and returns the commands to propose.
+// Step checks the running reassignments, plans new ones if needed, and returns the commands to
+// propose.
 func (a *Balancer) Step(f Input) Decision {
 	s := &step{Balancer: a, Input: f, settings: settingsOf(f.View.Layers()), image: f.View.Image}
 	s.updateBrokerStates()
@@ -114,7 +117,7 @@ func (a *Balancer) Step(f Input) Decision {
 		a.plannedStates, a.queue, a.evenPlan, a.nextCheck = s.brokers, nil, false, f.Now
 	}
 	s.checkRunning()
-	if len(s.running) > 0 || len(a.queue) > 0 && a.Paused == "" { // a short move is never seen running
+	if len(s.running) > 0 || len(a.queue) > 0 && a.Paused == "" { // a short reassignment is never seen running
 		a.spaceFreedAt = f.Now.Add(s.deleteDelay + diskReportDelay)
 	}
 	s.dequeueStarted()
@@ -248,7 +251,8 @@ func (s *step) fullDiskReason() string {
 	return ""
 }
 
-// firstFullBroker returns the first broker whose disk is so full that replicas must move off it.
+// firstFullBroker returns the first broker whose disk is so full that replicas must be reassigned
+// away from it.
 func (s *step) firstFullBroker(m controller.Usage) (broker int32, found bool) {
 	headroom := s.headroom(m)
 	for _, id := range slices.Sorted(maps.Keys(headroom)) {
@@ -291,9 +295,9 @@ func (s *step) recordBalancedBrokers(has func(id metadata.BrokerID, had bool) bo
 	}
 }
 
-// planAndQueue runs the planner and queues its moves.
+// planAndQueue makes a plan and queues its reassignments.
 func (s *step) planAndQueue(usage controller.Usage, goal placement.Goal) placement.Plan {
-	plan, _ := placement.NewPlan(s.placementRequest(usage, goal)) // with KeepRacks and no Factor, Make cannot fail
+	plan, _ := placement.NewPlan(s.placementRequest(usage, goal)) // with KeepRacks and no ReplicationFactor, NewPlan cannot fail
 	s.goal, s.queue = goal, plan.Reassignments
 	if len(plan.Reassignments) > 0 {
 		s.Planned = &plan.Summary
@@ -315,7 +319,7 @@ func (s *step) placementRequest(usage controller.Usage, goal placement.Goal) pla
 	avoid := map[controller.TopicPartition][]int32{}
 	s.removed = slices.DeleteFunc(s.removed, func(d removedReplica) bool { return s.Now.Sub(d.at) > returnCooldown })
 	for _, d := range s.removed {
-		if d.goal <= goal { // a more urgent cause may undo what a lesser one did
+		if d.goal <= goal { // a more urgent goal may undo what a less urgent one did
 			avoid[d.TopicPartition] = append(avoid[d.TopicPartition], d.broker)
 		}
 	}
@@ -331,8 +335,8 @@ func (s *step) placementRequest(usage controller.Usage, goal placement.Goal) pla
 // settings are the broker options that automatic balancing reads.
 type settings struct {
 	interval    time.Duration
-	deadAfter   time.Duration // after which the replicas of a dead broker are replaced; negative: never
-	deleteDelay time.Duration // for which a removed replica stays on its disk
+	deadAfter   time.Duration // when the replicas of a dead broker are replaced; negative: never
+	deleteDelay time.Duration // how long a removed replica stays on its disk
 	rate        int64         // bytes per second
 }
 

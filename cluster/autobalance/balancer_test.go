@@ -22,8 +22,8 @@ const (
 	deadFor  = 20
 )
 
-// simCluster is a cluster whose replicas copy in a second. It runs the controller's own decisions, and
-// checks each command of the balancer.
+// simCluster simulates a cluster in which a new replica catches up in a second. It runs the
+// controller's real decisions, and checks each command of the balancer.
 type simCluster struct {
 	t      *testing.T
 	im     *metadata.Image
@@ -31,17 +31,18 @@ type simCluster struct {
 	now    time.Time
 	died   map[metadata.BrokerID]time.Time
 	racks  map[metadata.BrokerID]string
-	other  map[metadata.BrokerID]int64 // foreign bytes on a disk of 10 GiB
-	strays map[metadata.BrokerID]int64 // the part of other that is set aside
-	copied []string                    // "topic-partition>broker" of each replica that a move has added
+	other  map[metadata.BrokerID]int64 // bytes of other files on a disk of 10 GiB
+	strays map[metadata.BrokerID]int64 // the part of other that stray logs use
+	copied []string                    // "topic-partition>broker" of each replica that a reassignment has added
 
 	stalled, storeDown, unconfirmed bool
 	traffic                         int64
-	silent                          metadata.BrokerID // it reports no disk
+	silent                          metadata.BrokerID // the broker that reports no disk usage
 }
 
-// newSimCluster has a broker for each letter, which is its rack or -, and topics with three replicas on
-// the first three. They have had their share.
+// newSimCluster creates one broker for each character of racks, which is its rack or - for none,
+// and topics with three replicas on the first three brokers. Those brokers are recorded as
+// balanced.
 func newSimCluster(t *testing.T, racks string) *simCluster {
 	w := &simCluster{
 		t: t, im: metadata.Empty(), auto: &Balancer{}, now: time.Unix(1e9, 0),
@@ -140,7 +141,7 @@ func (w *simCluster) measure(bool) (controller.Usage, string) {
 	return m, ""
 }
 
-// advance lets seconds pass.
+// advance simulates the given number of seconds.
 func (w *simCluster) advance(seconds int) {
 	w.t.Helper()
 	for range seconds {
@@ -156,7 +157,8 @@ func (w *simCluster) advance(seconds int) {
 	}
 }
 
-// replicate brings the live replicas in sync, and lets the controller elect and complete moves.
+// replicate brings the live replicas in sync, and lets the controller elect leaders and complete
+// reassignments.
 func (w *simCluster) replicate() {
 	member := func(id metadata.BrokerID) metadata.Member {
 		return metadata.Member{Broker: id, Incarnation: uuid.UUID{byte(id)}}
@@ -190,7 +192,7 @@ func (w *simCluster) racksOf(p *metadata.Partition) int {
 	return len(racks)
 }
 
-// check compares the image with that before the balancer's commands.
+// check compares the image with the one from before the balancer's commands.
 func (w *simCluster) check(before *metadata.Image) {
 	w.t.Helper()
 	throttles := metadata.ThrottlesOf(w.im)
@@ -214,7 +216,7 @@ func (w *simCluster) check(before *metadata.Image) {
 	})
 }
 
-// wantReplicas checks how many replicas of big the brokers have, from broker 1 on.
+// wantReplicas checks how many replicas of the topic big each broker has, starting with broker 1.
 func (w *simCluster) wantReplicas(replicas ...int) {
 	w.t.Helper()
 	got := make([]int, len(w.racks))
@@ -230,7 +232,7 @@ func (w *simCluster) wantReplicas(replicas ...int) {
 	}
 }
 
-// wantPaused lets a minute pass, in which no move may begin.
+// wantPaused simulates a minute, and checks that no reassignment starts.
 func (w *simCluster) wantPaused(reason string) {
 	w.t.Helper()
 	copied := len(w.copied)
@@ -246,7 +248,7 @@ func TestNewBrokersAreBalancedOnceInSmallBatches(t *testing.T) {
 	w.wantReplicas(12, 12, 12, 0)
 	w.stalled = true
 	w.advance(10)
-	w.wantReplicas(12, 12, 12, 1) // ten seconds' worth
+	w.wantReplicas(12, 12, 12, 1) // what the throttle allows in ten seconds
 	w.stalled = false
 	w.advance(60)
 	w.wantReplicas(9, 9, 9, 9)
@@ -330,8 +332,8 @@ func TestDeadBrokerIsEvacuatedAfterTimeoutAndRefilledOnReturn(t *testing.T) {
 	w.wantReplicas(9, 9, 9, 9)
 }
 
-// A dead broker's replica is replaced only with most brokers alive, a confirmed leader with the
-// minimum ISR, and a store that answers.
+// A dead broker's replica is replaced only if most brokers are alive, the partition has a confirmed
+// leader and the minimum ISR, and the object store responds.
 func TestDeadBrokersReplicasAreReplacedOnlyIfSafe(t *testing.T) {
 	for name, c := range map[string]struct {
 		racks, reason string
@@ -399,8 +401,8 @@ func TestBalancerIsNotPausedOnceDiskSpaceIsFreed(t *testing.T) {
 	}
 }
 
-// Brokers die and return, copies stall and controllers change. check sees every command. When all
-// is well again, the balancer comes to rest with every replica in sync.
+// Brokers die and return, replication stalls and controllers change, while check verifies every
+// command. Once the faults have ended, the balancer converges with every replica in sync.
 func TestBalancerIsSafeAndConvergesAfterRandomFaults(t *testing.T) {
 	for seed := range uint64(12) {
 		random := rand.New(rand.NewPCG(seed, 0))

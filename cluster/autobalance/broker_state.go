@@ -10,13 +10,13 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// brokerState says whether a broker can take part in moves.
+// brokerState classifies a broker by whether it can take part in reassignments.
 type brokerState int8
 
 const (
 	unregistered brokerState = iota
 	up
-	starting // alive for less than the interval; so brokers that join together get one plan
+	starting // up for less than the interval, so that brokers that join together get one plan
 	draining
 	down
 	longDead // dead for karst.balance.dead.ms
@@ -57,7 +57,8 @@ func (s *step) updateBrokerStates() {
 
 func (s *step) isLongDead(id metadata.BrokerID) bool { return s.brokers[id] == longDead }
 
-// isUnavailable reports whether a broker is in a state in which moves to it should be cancelled.
+// isUnavailable reports whether a broker is in a state in which reassignments to it should be
+// cancelled.
 func (s *step) isUnavailable(id metadata.BrokerID) bool {
 	since, registered := s.availability[id]
 	return !registered || s.isLongDead(id) || !since.canReceive && s.Now.Sub(since.at) >= s.interval
@@ -134,7 +135,7 @@ func (s *step) describeFirstBrokerIn(states ...brokerState) string {
 }
 
 // hasOutOfSyncReplica reports whether a partition has a replica that is out of sync, not counting
-// replicas that a move is adding or that are on a long-dead broker.
+// replicas that a reassignment is adding or that are on a long-dead broker.
 func (s *step) hasOutOfSyncReplica(p *metadata.Partition) bool {
 	return slices.ContainsFunc(p.Replicas, func(id metadata.BrokerID) bool {
 		return !slices.Contains(p.ISR, id) && !slices.Contains(p.Adding, id) && !s.isLongDead(id)

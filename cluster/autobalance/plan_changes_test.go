@@ -9,9 +9,10 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A plan may take hours, in which producers and other programs fill disks too.
+// A plan may take hours, during which producers and other programs also fill disks.
 //
-// No automatic move begins that would fill a disk, and one to a disk that has filled is cancelled.
+// No automatic reassignment starts that would fill a disk, and one whose target disk has filled is
+// cancelled.
 func TestDiskThatFillsDuringAPlanGetsNoMoreReplicas(t *testing.T) {
 	w := newSimCluster(t, "----")
 	w.advance(interval + 1)
@@ -93,7 +94,7 @@ func TestNewControllerReportsThatItWaitsForBrokers(t *testing.T) {
 	}
 }
 
-// The move cannot end, because too few of its target's replicas would be in sync.
+// The reassignment cannot complete, because too few of its target replicas would be in sync.
 func TestReassignmentIsRedirectedIfItsTargetIncludesADeadBroker(t *testing.T) {
 	w := newSimCluster(t, "-----")
 	w.set("min.insync.replicas", "3")

@@ -12,17 +12,17 @@ import (
 )
 
 const (
-	// maxRunning bounds the moves that run at a time.
+	// maxRunning limits the number of concurrent reassignments.
 	maxRunning = 200
-	// batchSeconds limits the running moves to what a broker can fetch in this many seconds. So
-	// pausing the balancer takes effect within about that time.
+	// batchSeconds limits the running reassignments to what a broker can fetch in this many
+	// seconds, so that pausing the balancer takes effect within about that time.
 	batchSeconds = 10
 )
 
 const cannotCatchUp = "a partition receives writes faster than the reassignment throttle " +
 	"(karst.balance.throttle.bytes), so a new replica cannot catch up"
 
-// reassignment is a partition that is being moved, or is a candidate for a move.
+// reassignment is a partition that is being reassigned, or is a candidate for reassignment.
 type reassignment struct {
 	topic *metadata.Topic
 	index int32
@@ -41,7 +41,7 @@ func (s *step) findReassignment(topic string, index int32) (reassignment, bool) 
 	return reassignment{t, index, &t.Partitions[index]}, true
 }
 
-// checkRunning finds the running automatic moves. It cancels those whose target broker is
+// checkRunning finds the running automatic reassignments. It cancels those whose target broker is
 // unavailable or has a full disk, and updates the throttle of the others to the current rate.
 func (s *step) checkRunning() {
 	var cancelled, rethrottled []metadata.PartitionChange
@@ -79,7 +79,7 @@ func (s *step) checkRunning() {
 	s.addAlterPartitions(cancelled)
 }
 
-// mayCancel reports whether a move can be cancelled safely. That is not so if a new replica is
+// mayCancel reports whether a reassignment can be cancelled safely. It cannot if a new replica is
 // already in sync, and the old replica that it replaces is out of sync.
 func (s *step) mayCancel(m reassignment) bool {
 	return len(m.ISR) >= len(m.Replicas)-len(m.Adding) && !s.hasOutOfSyncReplica(m.Partition) &&
@@ -87,8 +87,8 @@ func (s *step) mayCancel(m reassignment) bool {
 		!slices.ContainsFunc(m.Adding, func(id metadata.BrokerID) bool { return slices.Contains(m.ISR, id) })
 }
 
-// appendChange appends the partition change for a reassignment. If the controller refuses the
-// reassignment, it is left out: the image has changed, and the next step sees that.
+// appendChange appends the partition change for a reassignment. If the controller rejects the
+// reassignment, it is skipped: the image has changed, and the next step sees that.
 func (s *step) appendChange(to []metadata.PartitionChange, r controller.Reassignment) []metadata.PartitionChange {
 	if c, err := s.View.Reassign(r); err == nil {
 		return append(to, c)
@@ -102,7 +102,7 @@ func (s *step) addAlterPartitions(changes []metadata.PartitionChange) {
 	}
 }
 
-// dequeueStarted removes from the queue the moves that have started, and the moves whose
+// dequeueStarted removes from the queue the reassignments that have started, and those whose
 // partitions somebody else has changed.
 func (s *step) dequeueStarted() {
 	s.queue = slices.DeleteFunc(s.queue, func(planned placement.Reassignment) bool {
@@ -122,12 +122,13 @@ func (s *step) dequeueStarted() {
 	})
 }
 
-// hasProtectedReassignment reports whether a partition has a running move that no plan may replace.
+// hasProtectedReassignment reports whether a partition has a running reassignment that no plan may
+// replace.
 func (s *step) hasProtectedReassignment(m reassignment) bool {
 	return controller.IsReassigning(m.Partition) && !slices.Contains(s.needNewTarget, m.Partition)
 }
 
-// blockedReason says why a partition must not move now, or "".
+// blockedReason returns why a partition must not be reassigned now, or "".
 func (s *step) blockedReason(m reassignment, usage controller.Usage) string {
 	switch {
 	case s.hasProtectedReassignment(m):
@@ -147,10 +148,10 @@ func (s *step) blockedReason(m reassignment, usage controller.Usage) string {
 	return ""
 }
 
-// pendingFetch is what a broker has to fetch for the running moves.
+// pendingFetch is what a broker has to fetch for the running reassignments.
 type pendingFetch struct{ bytes, traffic int64 }
 
-// startQueued starts as many of the queued moves as their target brokers can take.
+// startQueued starts as many of the queued reassignments as their target brokers can handle.
 func (s *step) startQueued() {
 	usage, problem := s.Usage(false)
 	if s.goal != placement.GoalRepair {
@@ -208,7 +209,7 @@ func (s *step) startQueued() {
 	}
 	s.Paused = ""
 	if len(s.running)+len(changes) == 0 {
-		// None of the queued moves can begin. Drop them, because a queue that is not empty prevents
+		// None of the queued reassignments can start. Drop them, because a non-empty queue prevents
 		// a new plan.
 		s.Paused, s.queue, s.evenPlan, s.nextCheck = obstacle, nil, false, s.Now.Add(s.interval)
 	}

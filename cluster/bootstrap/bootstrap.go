@@ -1,7 +1,11 @@
-// Package bootstrap lets a broker with new data join or bootstrap a cluster. Exactly one cluster
-// results, in any order of starts and crashes: one broker, the initiator, first asks each founding
-// member for a promise to join this cluster and no other. A member holds one promise at a time, and
-// syncs it to disk before it responds.
+// Package bootstrap lets a broker with an empty data directory join an existing cluster or create a
+// new one. Bootstrapper.FindCluster discovers other brokers through gossip, and repeatedly executes
+// the step that nextStep chooses. The result is stored in cluster.json; see Membership.
+//
+// With --bootstrap-expect, exactly one cluster results, in any order of startups and crashes. One
+// broker, the initiator, first asks each founding member for a Promise to form this cluster and no
+// other. A member holds one promise at a time, and syncs it to disk before it responds. Only when
+// all members have promised does the initiator write the first entry of the metadata log.
 package bootstrap
 
 import (
@@ -23,7 +27,7 @@ import (
 )
 
 const (
-	// pollInterval is the pause between two attempts.
+	// pollInterval is the time between two attempts.
 	pollInterval = 50 * time.Millisecond
 	// The addresses of --join are dialled every dialInterval until one responds, then every redialInterval: brokers that start later
 	// may know only each other.
@@ -34,22 +38,23 @@ const (
 	waitLogDelay = 5 * time.Second
 )
 
-// Gossip is what forming needs of *gossip.Gossip.
+// Gossip is the part of *gossip.Gossip that this package uses.
 type Gossip interface {
 	Members() []gossip.Member
 	Join(ctx context.Context, addrs []string) (int, error)
 }
 
-// Peers are calls to other brokers' cluster ports.
+// Peers makes calls to other brokers' cluster ports.
 type Peers interface {
-	// RequestPromise asks a broker to promise that it will form the cluster p and no other. *RejectedError and
-	// *AlreadyPromisedError are refusals; any other error means that the broker did not respond.
+	// RequestPromise asks a broker to promise that it will form the cluster p and no other.
+	// *RejectedError and *AlreadyPromisedError mean that it has declined; any other error means
+	// that it did not respond.
 	RequestPromise(ctx context.Context, addr string, p Promise) (rack string, err error)
-	// Join asks any member of a cluster to take this broker in.
+	// Join asks any member of a cluster to add this broker.
 	Join(ctx context.Context, addr string, q JoinRequest) (JoinResponse, error)
 }
 
-// RejectedError carries another broker's reason for a refusal.
+// RejectedError carries the reason why another broker rejected a request.
 type RejectedError struct{ Reason string }
 
 func (e *RejectedError) Error() string { return e.Reason }
@@ -64,7 +69,7 @@ func (e *AlreadyPromisedError) Error() string {
 	return fmt.Sprintf("the broker at %s has already agreed to form a different cluster, %s", e.Addr, e.ClusterID)
 }
 
-// Options configures Bootstrapper.
+// Options configures a Bootstrapper.
 type Options struct {
 	FS     vfs.FS
 	Dir    string // the data directory
@@ -73,26 +78,27 @@ type Options struct {
 	Gossip Gossip
 	Peers  Peers
 	Logger *slog.Logger
-	// OnWaiting receives the reason why there is no cluster yet, for /readyz; may be nil.
+	// OnWaiting receives the reason why there is no cluster yet, for /readyz. It may be nil.
 	OnWaiting func(reason string)
 	// Explain adds the peers that cannot be reached to a reason for waiting. It may be nil.
 	Explain func(reason string) string
-	// ClusterID is the id to use if this broker begins a new cluster. If it is zero, a random one
+	// ClusterID is the id to use if this broker creates a new cluster. If it is zero, a random one
 	// is used.
 	ClusterID uuid.UUID
 	// Logs is nil if the log directories have no owner yet.
 	Logs *LogOwner
 }
 
-// LogOwner is the broker that a log directory's meta.properties names. Only that broker can open the
-// logs, so no other identity may be asked of a cluster or stored beside them.
+// LogOwner is the broker that a log directory's meta.properties names. Only that broker can open
+// the logs, so no other identity may be requested from a cluster or stored in the data directory.
 type LogOwner struct {
 	Dir       string
 	ClusterID uuid.UUID // zero: unknown
 	Node      metadata.BrokerID
 }
 
-// Outcome says which cluster this broker belongs to.
+// Outcome describes the cluster that this broker belongs to, and what remains to be done to join
+// it.
 type Outcome struct {
 	ClusterID uuid.UUID
 	Node      metadata.BrokerID
@@ -100,14 +106,15 @@ type Outcome struct {
 	// Bootstrap is the first Raft configuration, which this broker must write unless its metadata
 	// log has entries. It is nil if another broker writes it.
 	Bootstrap []Candidate
-	Voters    []metadata.BrokerID // those of Bootstrap that vote
-	// NeedsAdmission is set if the caller must call Bootstrapper.RequestAdmission to receive the metadata log.
+	Voters    []metadata.BrokerID // the voters among Bootstrap
+	// NeedsAdmission is set if the caller must call Bootstrapper.RequestAdmission to receive the
+	// metadata log.
 	NeedsAdmission bool
 	// Addrs are the members' cluster ports, used until the metadata log has them.
 	Addrs map[metadata.BrokerID]string
 }
 
-// Bootstrapper finds or founds the cluster of one broker.
+// Bootstrapper finds or creates the cluster of one broker.
 type Bootstrapper struct {
 	o  Options
 	mu struct {
@@ -116,7 +123,7 @@ type Bootstrapper struct {
 	}
 }
 
-// Open reads the cluster membership that is stored in a data directory. At the first start it
+// Open reads the cluster membership that is stored in a data directory. At the first startup it
 // generates the directory's id.
 func Open(files vfs.FS, dir string) (Membership, error) {
 	r, found, err := Load(files, dir)
@@ -130,7 +137,7 @@ func Open(files vfs.FS, dir string) (Membership, error) {
 	return r, Save(files, dir, r)
 }
 
-// New makes a Bootstrapper for a data directory. It starts nothing.
+// New returns a Bootstrapper for a data directory. It starts nothing.
 func New(o Options) (*Bootstrapper, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -164,7 +171,7 @@ func (f *Bootstrapper) Membership() Membership {
 	return f.mu.membership
 }
 
-// OwnJoinResponse returns this broker's own state, for a response to a join request.
+// OwnJoinResponse returns this broker's own state, as the basis of a response to a join request.
 func (f *Bootstrapper) OwnJoinResponse() JoinResponse {
 	r := f.Membership()
 	a := JoinResponse{
@@ -177,7 +184,7 @@ func (f *Bootstrapper) OwnJoinResponse() JoinResponse {
 	return a
 }
 
-// RecordJoined stores in the data directory the cluster and broker id found in the metadata log.
+// RecordJoined stores the cluster id and broker id from the metadata log in the data directory.
 func (f *Bootstrapper) RecordJoined(cluster uuid.UUID, node metadata.BrokerID) error {
 	return f.updateMembership(func(r *Membership) error {
 		if !r.ClusterID.IsZero() && r.ClusterID != cluster {
@@ -189,8 +196,8 @@ func (f *Bootstrapper) RecordJoined(cluster uuid.UUID, node metadata.BrokerID) e
 	})
 }
 
-// ReplaceDirectoryID stores that this broker keeps its cluster and its id, but has a new directory id and has
-// yet to get the metadata log.
+// ReplaceDirectoryID stores a new directory id. The broker keeps its cluster and broker id, but
+// must receive the metadata log again.
 func (f *Bootstrapper) ReplaceDirectoryID(directory uuid.UUID) error {
 	return f.updateMembership(func(r *Membership) error {
 		r.Directory, r.HasSeenLog = directory, false
@@ -214,9 +221,9 @@ func (f *Bootstrapper) updateMembership(decide func(*Membership) error) error {
 	return nil
 }
 
-// HandlePromiseRequest handles another broker's request to form a cluster. It returns nil once this broker has
-// stored its agreement to form that cluster and no other. Errors: *RejectedError, *AlreadyPromisedError,
-// and those of the disk.
+// HandlePromiseRequest handles another broker's request to form a cluster. It returns nil once this
+// broker has stored its promise to form that cluster and no other. Errors: *RejectedError,
+// *AlreadyPromisedError, and I/O errors.
 func (f *Bootstrapper) HandlePromiseRequest(p Promise) error {
 	return f.updateMembership(func(r *Membership) error {
 		me, ok := p.findMember(r.Directory)
@@ -240,7 +247,8 @@ func (f *Bootstrapper) HandlePromiseRequest(p Promise) error {
 	})
 }
 
-// FindCluster returns when this broker knows its cluster. An error other than ctx's tells the operator what to change.
+// FindCluster returns when this broker knows its cluster. Any error other than that of ctx explains
+// what the operator must change.
 func (f *Bootstrapper) FindCluster(ctx context.Context) (Outcome, error) {
 	var reporter waitReporter
 	var lastDial time.Time

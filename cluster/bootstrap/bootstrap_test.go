@@ -22,17 +22,18 @@ import (
 
 func id(n byte) uuid.UUID { return uuid.UUID{0: n, 15: 9} }
 
-// simNetwork is a network of brokers that start, crash and call each other. Its mutex guards all below, hosts included.
+// simNetwork is a simulated network of brokers that start, crash and call each other. Its mutex
+// guards all fields, including those of the hosts.
 type simNetwork struct {
 	sync.Mutex
 	t      *testing.T
 	random *rand.Rand
 	hosts  []*host
-	loss   float64              // of calls
+	loss   float64              // the share of messages that are lost
 	begun  map[uuid.UUID]string // clusters whose first entry was written, and by whom
 }
 
-// host is a broker's disk and what runs on it.
+// host is a broker's disk and its current process.
 type host struct {
 	simNetwork  *simNetwork
 	n           int
@@ -62,7 +63,8 @@ func newSimNetwork(t *testing.T, seed uint64, n int, joinOptions func(int) JoinO
 	return w
 }
 
-// start runs FindCluster until the host crashes or belongs to a cluster; a member then does what a node would.
+// start runs FindCluster until the host crashes or belongs to a cluster. A member then does what a
+// node would.
 func (h *host) start() {
 	h.simNetwork.t.Helper()
 	l := &process{host: h, done: make(chan struct{})}
@@ -111,7 +113,7 @@ func (h *host) crash() {
 	h.fs.LoseUnsynced()
 }
 
-// Members is part of Gossip: everybody who is up is seen by everybody.
+// Members implements Gossip. Every running broker sees all others.
 func (l *process) Members() []gossip.Member {
 	l.host.simNetwork.Lock()
 	defer l.host.simNetwork.Unlock()
@@ -133,10 +135,10 @@ func (l *process) Members() []gossip.Member {
 	return out
 }
 
-// Join is part of Gossip.
+// Join implements Gossip.
 func (l *process) Join(context.Context, []string) (int, error) { return 1, nil }
 
-// at finds who runs at an address; nil: nobody. What it returns is used after the mutex is let go.
+// at returns the process at an address, or nil. The result is used after the mutex is released.
 func (w *simNetwork) at(addr string) *process {
 	w.Lock()
 	defer w.Unlock()
@@ -147,14 +149,14 @@ func (w *simNetwork) at(addr string) *process {
 	return w.hosts[i].run
 }
 
-// lose tells whether a message gets lost.
+// lose decides randomly whether a message is lost.
 func (w *simNetwork) lose() bool {
 	w.Lock()
 	defer w.Unlock()
 	return w.random.Float64() < w.loss
 }
 
-// intN is a random number.
+// intN returns a random number below n.
 func (w *simNetwork) intN(n int) int {
 	w.Lock()
 	defer w.Unlock()
@@ -163,7 +165,7 @@ func (w *simNetwork) intN(n int) int {
 
 var errLost = errors.New("lost")
 
-// RequestPromise is part of Peers. Question and answer may get lost.
+// RequestPromise implements Peers. The request or the response may be lost.
 func (l *process) RequestPromise(_ context.Context, addr string, p Promise) (string, error) {
 	w := l.host.simNetwork
 	time.Sleep(time.Millisecond)
@@ -179,7 +181,7 @@ func (l *process) RequestPromise(_ context.Context, addr string, p Promise) (str
 	return other.host.joinOptions.Rack, err
 }
 
-// join: a member that has an image takes everybody in.
+// join handles a join request. A member that has metadata accepts every broker.
 func (p *process) join(addr string, q JoinRequest) (JoinResponse, error) {
 	w := p.host.simNetwork
 	time.Sleep(time.Millisecond)
@@ -202,16 +204,16 @@ func (p *process) join(addr string, q JoinRequest) (JoinResponse, error) {
 	return a, nil
 }
 
-// peers gives life the second Join.
+// peers adapts a process to Peers, whose Join differs from that of Gossip.
 type peers struct{ *process }
 
-// Join is part of Peers.
+// Join implements Peers.
 func (p peers) Join(_ context.Context, addr string, q JoinRequest) (JoinResponse, error) {
 	return p.join(addr, q)
 }
 
-// TestExactlyOneClusterFormsInAnyStartOrder lets brokers start in any order, crash and lose messages while they form a cluster of the
-// size that all expect, with more of them than that.
+// Brokers start in any order, crash and lose messages while they form a cluster. There are more
+// brokers than --bootstrap-expect requires.
 func TestExactlyOneClusterFormsInAnyStartOrder(t *testing.T) {
 	seeds := 150
 	if testing.Short() {
@@ -233,7 +235,7 @@ func race(t *testing.T, seed uint64) {
 		return joinOptions
 	})
 	w.loss = 0.3
-	// The first act: anything may happen.
+	// Phase 1: any fault may occur.
 	for range 60 {
 		h := w.hosts[w.intN(len(w.hosts))]
 		switch {
@@ -244,7 +246,7 @@ func race(t *testing.T, seed uint64) {
 		}
 		time.Sleep(time.Duration(w.intN(120)) * time.Millisecond)
 	}
-	// The second: all are up, and nothing gets lost any more.
+	// Phase 2: all brokers are up, and no more messages are lost.
 	w.Lock()
 	w.loss = 0
 	w.Unlock()
@@ -292,7 +294,7 @@ func TestNextStep(t *testing.T) {
 		seen        []gossip.Member
 		dialled     bool
 		want        stepKind
-		reason      string // part of it
+		reason      string // a substring of the reason
 	}{
 		{"bootstrap alone", me, JoinOptions{Node: none, Bootstrap: true}, nil, true, stepBootstrapAlone, ""},
 		{"bootstrap before the seeds were asked", me, JoinOptions{Node: none, Bootstrap: true}, nil, false, stepWait, ""},
@@ -445,7 +447,7 @@ func FuzzDecodeMembership(f *testing.F) {
 
 func TestInitialVotersAreChosenByRack(t *testing.T) {
 	for name, c := range map[string]struct {
-		racks  string // of the brokers from 1 on; a dash is none
+		racks  string // one character for each broker from 1 on; a dash: no rack
 		onlyID int    // if set, no other broker is given its id
 		want   string
 	}{

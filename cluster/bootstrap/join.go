@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// JoinRequest is from a broker that wants to become a member.
+// JoinRequest is sent by a broker that wants to become a member.
 type JoinRequest struct {
 	Directory uuid.UUID
 	Node      metadata.BrokerID // NoBroker: the cluster is to assign an id
@@ -18,8 +18,8 @@ type JoinRequest struct {
 	Admit bool
 }
 
-// JoinResponse is the response to a JoinRequest. If Rejection is set, the joining broker gives up. If
-// Wait is set, it asks again.
+// JoinResponse is the response to a JoinRequest. If Rejection is set, the joining broker fails. If
+// Wait is set, it retries.
 type JoinResponse struct {
 	Directory uuid.UUID         // the data directory id of the responding broker
 	ClusterID uuid.UUID         // the responder's cluster; zero: none
@@ -46,8 +46,8 @@ func (f *Bootstrapper) join(ctx context.Context, cluster uuid.UUID, addrs []stri
 		if r.Promise != nil && !r.isInitiator() {
 			return nil // this broker has meanwhile agreed to form a cluster; decide again
 		}
-		// This broker joins an existing cluster. So forget any new cluster that it has initiated, which
-		// has not formed and now never will.
+		// This broker joins an existing cluster. So discard any new cluster that it has initiated,
+		// which has not formed and now never will.
 		r.ClusterID, r.Node, r.Promise = a.ClusterID, a.Node, nil
 		return nil
 	})
@@ -55,7 +55,7 @@ func (f *Bootstrapper) join(ctx context.Context, cluster uuid.UUID, addrs []stri
 }
 
 // sendJoinRequest sends a join request to the addresses in turn, and follows redirects to the
-// leader of the metadata log. A refusal is returned as an error.
+// leader of the metadata log. A rejection is returned as an error.
 func (f *Bootstrapper) sendJoinRequest(ctx context.Context, addrs []string, q JoinRequest) (JoinResponse, error) {
 	wait := "no cluster member responded"
 	tried := map[string]bool{}
@@ -92,7 +92,8 @@ func (f *Bootstrapper) callJoin(ctx context.Context, addr string, q JoinRequest)
 	return f.o.Peers.Join(ctx, addr, q)
 }
 
-// RequestAdmission asks the leader to replicate the metadata log to this broker, until done returns true.
+// RequestAdmission asks the leader to replicate the metadata log to this broker, and retries until
+// done returns true.
 func (f *Bootstrapper) RequestAdmission(ctx context.Context, done func() bool) error {
 	var reporter waitReporter
 	for !done() {

@@ -16,18 +16,20 @@ import (
 // membershipFileName is the file in the data directory that stores the broker's cluster membership.
 const membershipFileName = "cluster.json"
 
-// Membership is a data directory's cluster membership. It is synced before any other broker learns of it.
+// Membership records which cluster a data directory belongs to. It is synced to disk before any
+// other broker learns of it.
 type Membership struct {
-	Directory uuid.UUID         // the data directory's id, generated at the first start
+	Directory uuid.UUID         // the data directory's id, generated at the first startup
 	ClusterID uuid.UUID         // zero: it belongs to none yet
 	Node      metadata.BrokerID // valid only if ClusterID or Promise is set
 	// Promise is the one cluster that this broker is willing to form; nil: none. It stays until that cluster has formed.
 	Promise *Promise
 	// HasSeenLog is set once this broker has seen the cluster's metadata log. From then on an empty log means data loss.
 	HasSeenLog bool
-	// FromVoters is set if Kafka's quorum settings configured this broker at its first start. Otherwise those settings are ignored.
+	// FromVoters is set if Kafka's quorum settings configured this broker at its first startup.
+	// Otherwise those settings are ignored.
 	FromVoters  bool
-	ClusterPort int // the port bound at the last start; set only with FromVoters
+	ClusterPort int // the port bound at the last startup; set only with FromVoters
 	// AdvertisesHostName is false in data directories from releases that advertised the cluster port's IP
 	// address even if a host name was configured. The other brokers of such a cluster may be unable
 	// to resolve that name, so the address stays in use.
@@ -39,9 +41,9 @@ type Membership struct {
 type Promise struct {
 	ClusterID uuid.UUID
 	Members   []Candidate
-	// Initiator is the data directory id of the broker that initiates the cluster. Only that broker writes
-	// the first entry of the metadata log, after all members have agreed. The agreement is therefore
-	// void once the initiator reports that it has abandoned the cluster.
+	// Initiator is the data directory id of the broker that initiates the cluster. Only that broker
+	// writes the first entry of the metadata log, after all members have agreed. The promise is
+	// therefore void once the initiator reports that it has abandoned the cluster.
 	Initiator uuid.UUID
 }
 

@@ -11,10 +11,11 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// JoinOptions is what the operator asked for.
+// JoinOptions holds the command-line options and settings that control how a broker finds its
+// cluster.
 type JoinOptions struct {
-	Node      metadata.BrokerID // --id, else that of the logs; NoBroker: any
-	Bootstrap bool              // --bootstrap: begin a cluster with this broker alone
+	Node      metadata.BrokerID // --id, or else the id in the log directories; NoBroker: any
+	Bootstrap bool              // --bootstrap: create a cluster with only this broker
 	Expect    int32             // --bootstrap-expect
 	Addr      string            // HOST:PORT of this broker's cluster port
 	Rack      string            // broker.rack
@@ -25,7 +26,7 @@ type stepKind int8
 
 const (
 	stepWait           stepKind = iota // wait for more brokers, or for the broker that initiates the cluster
-	stepBootstrapAlone                 // begin a cluster of this broker alone
+	stepBootstrapAlone                 // create a cluster with only this broker
 	stepInitiate                       // ask all founding members to agree to form this cluster and no other
 	stepPollInitiator                  // ask the broker that initiated the cluster whether it has formed
 	stepJoin                           // join an existing cluster
@@ -36,9 +37,9 @@ const (
 type step struct {
 	kind    stepKind
 	members []Candidate // for ask: the founding members, in order
-	cluster uuid.UUID   // join
-	addrs   []string    // for join and follow: the cluster ports to ask
-	reason  string      // for wait and refuse
+	cluster uuid.UUID   // for stepJoin
+	addrs   []string    // for stepJoin and stepPollInitiator: the cluster ports to ask
+	reason  string      // why the broker waits or fails
 }
 
 // nextStep returns the next step of a broker without a cluster, given its stored state and the
@@ -174,10 +175,10 @@ func assignBrokerIDs(sorted []Candidate) []Candidate {
 	return out
 }
 
-// firstVoters chooses the voters among the founders. Only the initiator does so, and the others get
-// the result with the log, so founders of different releases cannot disagree. The initiator must
-// vote, since nobody else has a log to be elected with. Racks count only if every founder has named
-// one.
+// firstVoters chooses the initial voters among the founding members. Only the initiator does so,
+// and the others receive the result with the log, so members that run different releases cannot
+// disagree. The initiator must be a voter, because no other member has a log with which it could be
+// elected. Racks are considered only if every member has one.
 func (p *Promise) firstVoters() (voters []metadata.BrokerID) {
 	located := !slices.ContainsFunc(p.Members, func(c Candidate) bool { return c.Rack == "" })
 	var candidates []controller.VoterCandidate

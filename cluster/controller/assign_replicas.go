@@ -9,14 +9,14 @@ import (
 // placeReplicas chooses the replicas of the partitions first to first+count-1. Leaders are assigned
 // round-robin over the usable brokers. The followers' distance from the leader grows with each
 // round, so that the partitions of one broker have their other replicas on many brokers. Each
-// replica goes to a rack that has the fewest of its partition so far. If racks differ in size,
-// rackRotation chooses the broker within that rack.
+// replica goes to a rack that has the fewest replicas of its partition so far. If racks differ in
+// size, rackRotation chooses the broker within that rack.
 //
-// Brokers that are fenced or draining never lead. The same holds for impaired brokers,
-// unless all are impaired. Such a broker gets a replica if the others are too few. It gets one for
-// the sake of its rack only once minISR replicas are on usable brokers, so that the partition can be
-// written. That number is never below the default min.insync.replicas, in case a lower setting is
-// removed later.
+// Brokers that are fenced or draining never lead. The same holds for impaired brokers, unless all
+// are impaired. Such a broker gets a replica if there are too few other brokers. It gets one to
+// spread the partition over racks only once minISR replicas are on usable brokers, so that the
+// partition is writable. That number is never below the default min.insync.replicas, in case a
+// lower setting is removed later.
 //
 // The caller ensures that there are at least factor brokers, and that one of them can lead.
 func (v View) placeReplicas(first, count, factor, minISR int, start uint64) [][]metadata.BrokerID {

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// BenchmarkDecisions decides about 100,000 partitions on three brokers.
+// BenchmarkDecisions measures decisions for 100,000 partitions on three brokers.
 func BenchmarkDecisions(b *testing.B) {
 	im := metadata.Empty()
 	for id := metadata.BrokerID(1); id <= 3; id++ {

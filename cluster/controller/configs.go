@@ -34,14 +34,14 @@ type ConfigOp struct {
 type ConfigChange struct {
 	Resource metadata.Resource
 	Ops      []ConfigOp
-	// Replace is set for the AlterConfigs request, in which every setting that Ops does not name
-	// goes back to its default, or to the value that configsKeptOnReplace gives it.
+	// Replace is set for the AlterConfigs request, which resets every setting that Ops does not
+	// name to its default, or to the value from ConfigsKeptOnReplace.
 	Replace bool
-	// MayRelease says that the client may take the schema registry's topic from it.
+	// MayRelease indicates that the client may end the schema registry's ownership of its topic.
 	MayRelease bool
-	// AuthorizeDLQ, if set, is asked before a group gets another dead-letter topic, or begins to copy
-	// records to it. created says that a broker would create the topic. It is asked as part of the
-	// decision, so neither stale metadata nor a concurrent change gets round it.
+	// AuthorizeDLQ, if set, is called before a group gets another dead-letter topic, or starts to
+	// copy records to it. created indicates that a broker would create the topic. The call is part
+	// of the decision, so neither stale metadata nor a concurrent change can bypass it.
 	AuthorizeDLQ func(topic string, created bool) error
 }
 
@@ -102,7 +102,8 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 	return configChangeCommand(c.Resource, before, after, v.Image.ConfigVersion(c.Resource)), nil
 }
 
-// authorizeDLQ asks c.AuthorizeDLQ if the change makes brokers write what they did not before.
+// authorizeDLQ calls c.AuthorizeDLQ if the change makes brokers write data to a dead-letter topic
+// that they did not write there before.
 func (v View) authorizeDLQ(c ConfigChange, before, after map[string]string) error {
 	dlqConfig := func(own map[string]string) config.DeadLetters {
 		l := v.Layers()
@@ -203,7 +204,7 @@ func checkArchiveChange(l config.Layers, r metadata.Resource, before, after map[
 		return config.CheckTieringOff(before, after)
 	case metadata.ResourceBroker:
 		if config.CheckArchiveDefaults(l) != nil {
-			return nil // a conflict that is there already must not block other changes
+			return nil // an existing conflict must not block other changes
 		}
 		if r.Name == "" {
 			l.ClusterDefault = after
@@ -357,12 +358,14 @@ func IsConflict(err error) bool {
 	return errors.As(err, &version) || errors.As(err, &precondition) || errors.As(err, &stale) || errors.As(err, &ineligible)
 }
 
-// ConfigsKeptOnReplace returns the settings that a topic still has after a change that replaces all of them,
-// although the change does not name them. own holds the topic's settings before the change.
+// ConfigsKeptOnReplace returns the settings that a topic keeps after a request that replaces all
+// its settings, although the request does not name them. own holds the topic's settings before the
+// request.
 //
-// Karst stores what it chooses for a topic as the topic's own settings, and nothing records who set
-// a value. So a setting that is left out gets the value that Karst chooses for a new topic of this
-// kind, and goes only if there is none. A setting that the topic does not have is never added.
+// Karst stores the values that it chooses for a topic as ordinary topic-level settings, and does
+// not record who set a value. So an omitted setting gets the value that Karst would choose for a
+// new topic of this kind, and is removed only if there is no such value. A setting that the topic
+// does not have is never added.
 func ConfigsKeptOnReplace(own map[string]string, topic string, named []string) map[string]string {
 	chosen := withInternalTopicPolicy(topic, map[string]string{})
 	if HasUnknownPolicy(own) && !slices.ContainsFunc(named, isPolicySetting) {
@@ -382,7 +385,7 @@ func ConfigsKeptOnReplace(own map[string]string, topic string, named []string) m
 	return chosen
 }
 
-// configsKeptOnReplace is ConfigsKeptOnReplace for an AlterConfigs request about an existing topic.
+// configsKeptOnReplace is ConfigsKeptOnReplace for an AlterConfigs request on an existing topic.
 func (v View) configsKeptOnReplace(c ConfigChange) map[string]string {
 	var named []string
 	for _, op := range c.Ops {

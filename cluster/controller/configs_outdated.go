@@ -42,8 +42,9 @@ func OutdatedSettings(v View) (found []OutdatedSetting) {
 	return found
 }
 
-// OutdatedJSON reports an upgraded cluster that treats JSON as earlier releases did, if it could
-// choose and has not. Only a broker with the REST Proxy's port or with schemas is concerned.
+// OutdatedJSON reports an upgraded cluster that still treats JSON as earlier releases did, because
+// config.ConfluentJSON has not been set explicitly. It applies only to a broker that has a REST
+// Proxy port or schemas.
 func OutdatedJSON(v View, b *config.Broker) []OutdatedSetting {
 	layers := v.Layers()
 	value, _ := layers.BrokerValue(config.ConfluentJSON)

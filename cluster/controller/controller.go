@@ -1,15 +1,18 @@
-// Package controller turns the metadata image and a request into a command for the Raft log. It validates requests, places
-// replicas, elects leaders and merges settings. It is pure: callers pass in time, ids and random numbers. Each command carries a
-// precondition, so it is refused if a conflicting one is applied first.
+// Package controller makes the controller's decisions. Given the metadata image (a View) and a
+// request or event, it returns a command for the Raft log. It validates requests, assigns replicas,
+// elects leaders, fences brokers, chooses the voters and merges settings; package cluster runs the
+// controller and proposes the commands. This package does no I/O: callers pass in time, ids and
+// random numbers. Each command carries a precondition, so it is rejected if a conflicting command
+// is applied first.
 //
-// One command fences a broker and moves all its partitions, so every replica takes its new role
-// once. The brokers of a rack that fail together are fenced together.
+// A single command fences a broker and updates all its partitions, so every replica changes its
+// role only once. Brokers of one rack that fail together are fenced together.
 //
-// A reassignment (KIP-455) adds the new replicas to the old ones at once. It completes in one step
-// when all added replicas are in the ISR and the remaining ISR is large enough. Until then it can
-// be cancelled or replaced. The throttle of a move is a record in the image that names its target,
-// and the controller deletes it. So the throttle ends with the move, whichever process dies, and is
-// never taken for a throttle that a user has set.
+// A reassignment (KIP-455) immediately adds the new replicas to the old ones. It completes in one
+// step when all added replicas are in the ISR and the remaining ISR is large enough. Until then it
+// can be cancelled or replaced. Its throttle is a record in the image that names the target
+// replicas, and the controller deletes that record. So the throttle ends with the reassignment even
+// if a process dies, and is never confused with a throttle that a user has set.
 package controller
 
 import (
@@ -26,16 +29,17 @@ const MaxPartitionsPerRequest = 10_000
 // View is the input of the controller's decisions: the cluster metadata and this broker's settings.
 type View struct {
 	Image *metadata.Image
-	// Self is the broker that decides; settings of another broker are refused.
+	// Self is the broker that makes the decision. Changes to another broker's settings are
+	// rejected.
 	Self metadata.BrokerID
-	// StaticConfig are this broker's settings from file, environment and flags.
+	// StaticConfig holds this broker's settings from its file, environment and flags.
 	StaticConfig map[string]string
-	// PeerDefaults are those of the other brokers.
+	// PeerDefaults holds the static settings of the other brokers.
 	PeerDefaults expiry.Defaults
 	// Defaults apply where a request to create a topic gives no value.
 	Defaults config.Topics
-	// Impaired brokers lead only where no other replica is fitter, and get new partitions only if
-	// the other brokers are too few.
+	// Impaired lists the impaired brokers. Such a broker leads a partition only if no other replica
+	// is fitter, and gets new partitions only if there are too few other brokers.
 	Impaired impairment.State
 
 	minISRCache *minISRCache  // for the most recent topic; nil: no caching
@@ -48,8 +52,8 @@ type minISRCache struct {
 	value int
 }
 
-// RandomInputs holds the random values that creating a topic needs, so that this package stays
-// deterministic.
+// RandomInputs holds the random values that creating a topic needs. The caller supplies them, so
+// that this package stays deterministic.
 type RandomInputs struct {
 	ID    uuid.UUID // of the new topic
 	Start uint64    // selects the broker that gets the first partition

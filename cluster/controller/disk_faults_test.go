@@ -79,7 +79,7 @@ func TestNewPartitionsAvoidBrokersThatCannotWrite(t *testing.T) {
 func TestUnservableLogCountsAsReportedButIsNotElected(t *testing.T) {
 	s := threeBrokers(t)
 	for _, id := range []string{"id=1", "id=2", "id=3"} {
-		s.line("brokers", []string{id, "life=2"}) // without proof
+		s.line("brokers", []string{id, "life=2"}) // with unverified logs
 	}
 	v := s.view()
 	topic, _ := s.im.Topic("t")
@@ -105,12 +105,12 @@ func TestUnservableLogCountsAsReportedButIsNotElected(t *testing.T) {
 	}
 }
 
-// Broker 2 lost its power a moment before the others, and so is not among the last known replicas.
+// Broker 2 lost power a moment before the others, and so is not among the last known replicas.
 func TestEmptyLogsAreElectedUnlessTheirDisksAreNew(t *testing.T) {
 	s := threeBrokers(t)
 	s.line("decide", []string{"fence", "2"})
 	for _, id := range []string{"id=1", "id=2", "id=3"} {
-		s.line("brokers", []string{id, "life=2"}) // without proof
+		s.line("brokers", []string{id, "life=2"}) // with unverified logs
 	}
 	v := s.view()
 	topic, _ := s.im.Topic("t")

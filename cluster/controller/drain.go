@@ -7,9 +7,10 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Drain prepares a controlled shutdown. The broker gives up each leadership that another ISR member can take. It also leaves the
-// ISRs that are large enough without it, so that no producer waits for it. stuck lists the partitions that it still leads. With on
-// false, Drain cancels the draining. Error: *metadata.UnknownBrokerError.
+// Drain prepares a controlled shutdown. The broker transfers each leadership that another ISR
+// member can take. It also leaves the ISRs that are large enough without it, so that no producer
+// waits for it. stuck lists the partitions that it still leads. If on is false, Drain cancels the
+// draining. Error: *metadata.UnknownBrokerError.
 func (v View) Drain(id metadata.BrokerID, on bool) (c metadata.DrainBroker, stuck []TopicPartition, err error) {
 	b, ok := v.Image.Broker(id)
 	if !ok {
@@ -66,8 +67,9 @@ func (v View) drainPartition(t *metadata.Topic, partition int32, id metadata.Bro
 	return c, c.Leader != p.Leader || !sameMembers(c.ISR, p.ISR), false
 }
 
-// Resign removes a replica that cannot be served from the ISR and the leadership, if another replica can take over. Unlike in
-// Drain, the replica also leaves a small ISR and does not join the ELR.
+// Resign removes a replica whose log cannot be served from the ISR, and from the leadership, if
+// another replica can take over. Unlike in Drain, the replica also leaves an ISR that is then below
+// the minimum, and does not join the ELR.
 func (v View) Resign(id metadata.BrokerID, of TopicPartition) (metadata.PartitionChange, bool) {
 	t, ok := v.Image.Topic(of.Topic)
 	if !ok || of.Partition < 0 || int(of.Partition) >= len(t.Partitions) {
@@ -105,7 +107,7 @@ func (v View) ReplicaCounts(id metadata.BrokerID) (replicas, moving int) {
 	return replicas, moving
 }
 
-// DecommissionProgress returns the counts of Leaving, and whether the broker is draining.
+// DecommissionProgress returns the result of ReplicaCounts, and whether the broker is draining.
 func (v View) DecommissionProgress(id metadata.BrokerID) (p kctlmsg.DecommissionProgress) {
 	p.Left, p.Reassigning = v.ReplicaCounts(id)
 	if b, ok := v.Image.Broker(id); ok {

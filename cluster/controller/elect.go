@@ -39,10 +39,10 @@ func (v View) ElectLeader(of TopicPartition, unclean bool) (metadata.PartitionCh
 	return c, nil
 }
 
-// ElectLongestLog is the unclean ElectLeader for a caller that knows where the replicas' logs end. It
-// loses as little as possible: the best log that can be served leads. It also replaces a leader
-// that cannot serve and is alone in sync. If no replica has reported its log end, the order of the
-// replicas decides.
+// ElectLongestLog is an unclean ElectLeader for a caller that knows the replicas' log ends. It
+// elects the best log that can be served (see BestLog), so that as few records as possible are
+// lost. It also replaces a leader that cannot serve its log and is the only member of the ISR and
+// ELR. If no replica has reported its log end, the order of the replicas decides.
 func (v View) ElectLongestLog(of TopicPartition, ends []LogEnd) (metadata.PartitionChange, error) {
 	c, err := v.ElectLeader(of, true)
 	leader := v.reportedLogEnd(c.Leader, ends)
@@ -63,8 +63,9 @@ func (v View) canBePreferredLeader(t *metadata.Topic, p *metadata.Partition, id 
 	return slices.Contains(p.ISR, id) && v.eligible(id) && !p.Unverified && v.wouldKeepLeadership(t, p, id)
 }
 
-// ElectPreferredLeaders moves leaderships back to the first replica where that is in sync (auto.leader.rebalance.enable); at most limit
-// at a time. settled reports whether a broker has been up long enough.
+// ElectPreferredLeaders returns at most limit changes that make the first replica the leader again
+// where it is in sync (auto.leader.rebalance.enable). settled reports whether a broker has been up
+// long enough.
 func (v View) ElectPreferredLeaders(limit int, settled func(metadata.BrokerID) bool) []metadata.PartitionChange {
 	var out []metadata.PartitionChange
 	v.minISRCache = &minISRCache{}
@@ -86,8 +87,8 @@ func (v View) ElectPreferredLeaders(limit int, settled func(metadata.BrokerID) b
 	return out
 }
 
-// RaiseReplicationFactor gives an internal topic more replicas as brokers join, up to the given factor; at most limit partitions at a
-// time.
+// RaiseReplicationFactor gives an internal topic more replicas as brokers join, up to the given
+// factor. It changes at most limit partitions per call.
 func (v View) RaiseReplicationFactor(topic string, factor, limit int) []metadata.PartitionChange {
 	t, ok := v.Image.Topic(topic)
 	if !ok {

@@ -10,16 +10,19 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// When the metadata names no replica that is sure to have all committed records, the logs decide.
-// The members of such an election are the replicas that were last in the ISR or the ELR.
+// When the metadata names no replica that is certain to have all committed records, the controller
+// holds a recovery election: it collects the replicas' log ends and compares them. The "members" of
+// such an election are the replicas that were last in the ISR or the ELR
+// (metadata.Partition.LastKnown).
 
-// AbsentReplicaWait is how long an intact replica waits for absent ones, which may have more, before it
-// leads in place of members that lack records.
+// AbsentReplicaWait is how long a recovery election waits for absent replicas, which may have more
+// records, before it elects an intact replica in place of members that are missing records.
 const AbsentReplicaWait = 15 * time.Second
 
-// IncarnationsToRegister returns metadata.RegisterBroker.KnownIncarnations. A broker that names its registered start
-// leads again wherever it was alone in the ISR. So if it lacks records that another replica may
-// have, it names none, and those partitions compare their logs.
+// IncarnationsToRegister returns the value for metadata.RegisterBroker.KnownIncarnations. A broker
+// that lists its registered incarnation becomes the leader again wherever it was the only ISR
+// member. So if it is missing records that another replica may have, it lists none, and those
+// partitions hold a recovery election.
 func (v View) IncarnationsToRegister(known []uuid.UUID, missingRecords bool) []uuid.UUID {
 	if b, ok := v.Image.Broker(v.Self); missingRecords && ok && slices.Contains(known, b.Incarnation) {
 		return nil
@@ -27,16 +30,17 @@ func (v View) IncarnationsToRegister(known []uuid.UUID, missingRecords bool) []u
 	return known
 }
 
-// LogEnd is where a replica's log ends.
+// LogEnd is a replica's report of where its log ends, for a recovery election.
 type LogEnd struct {
 	Replica       metadata.Member      // the broker and incarnation that reported it
 	Epoch         metadata.LeaderEpoch // the last batch's epoch; -1 for an empty log
 	End           int64
 	HighWatermark int64
 	Causes        incomplete.Causes
-	FirstHole     int64 // with incomplete.Repaired
-	// Unservable means that the log is damaged or offline. The replica counts as having answered,
-	// but cannot be elected. With BeforeCorruption, Epoch and End are those from before the damage.
+	FirstHole     int64 // valid if Causes includes incomplete.Repaired
+	// Unservable means that the log is corrupt or offline. The replica counts as having responded,
+	// but cannot be elected. If BeforeCorruption is set, Epoch and End are the values from before
+	// the corruption.
 	Unservable, BeforeCorruption bool
 }
 
@@ -46,21 +50,23 @@ func (e LogEnd) hasHoles() bool { return e.Causes&incomplete.Repaired != 0 }
 
 func (e LogEnd) mayHideRecords() bool { return e.Unservable && (!e.BeforeCorruption || e.End > 0) }
 
-// outranks compares the last epochs, then the end offsets, then the marks. other may be nil.
+// outranks reports whether e is a better log than other, which may be nil. It compares the last
+// epochs, then the end offsets, then the marks.
 func (e LogEnd) outranks(other *LogEnd) bool {
 	return other == nil ||
 		cmp.Or(cmp.Compare(e.Epoch, other.Epoch), cmp.Compare(e.End, other.End),
 			cmp.Compare(other.Causes, e.Causes)) > 0
 }
 
-// covers reports whether e has all that a damaged log had.
+// covers reports whether e is known to have every record that a corrupt log had.
 func (e LogEnd) covers(corrupt LogEnd) bool {
 	known := corrupt.BeforeCorruption || !corrupt.Unservable && corrupt.Causes.PreservesLogEnd()
 	return known && e.isComplete() && e.End >= corrupt.End && (e.Epoch == corrupt.Epoch || corrupt.Epoch < 0)
 }
 
-// BestLog returns the end of the best log that is neither damaged nor offline, or nil. That is the
-// longest one, unless it has holes and an intact log reaches into them.
+// BestLog returns the end of the best log that is neither corrupt nor offline, or nil. That is the
+// longest log, unless it has holes and a log without holes extends past the start of the first
+// hole.
 func BestLog(ends []LogEnd) (best *LogEnd) {
 	var intact *LogEnd
 	for i, e := range ends {
@@ -77,10 +83,11 @@ func BestLog(ends []LogEnd) (best *LogEnd) {
 	return best
 }
 
-// NeedsRecovery reports whether a partition must elect the replica with the best log, and can do so
-// now. That is so if its last in-sync replica may have lost records in a restart (Unproven), and
-// all brokers in LastKnown are unfenced. A topic that allows unclean elections waits for nobody.
-// The caller then collects the log ends and calls Recover.
+// NeedsRecovery reports whether a partition needs a recovery election, and can hold it now. That is
+// the case if its last in-sync replica may have lost records in a restart
+// (metadata.Partition.Unverified), and all brokers in LastKnown are unfenced. A topic that allows
+// unclean elections does not wait for any broker. The caller then collects the log ends and calls
+// Recover.
 func (v View) NeedsRecovery(t *metadata.Topic, p *metadata.Partition) bool {
 	if p.Leader != metadata.NoBroker {
 		return false
@@ -93,16 +100,16 @@ func (v View) lastKnownUnfenced(p *metadata.Partition) bool {
 	return p.Unverified && !slices.ContainsFunc(p.LastKnown, func(id metadata.BrokerID) bool { return !v.unfenced(id) })
 }
 
-// RecoveryElection is an election by the logs.
+// RecoveryElection is the result of an election that compares the replicas' logs.
 type RecoveryElection struct {
 	metadata.PartitionChange
-	// Behind says that the new leader may lack committed records without knowing it. Its log must
-	// get incomplete.ElectedOutOfSync before the change is proposed.
+	// Behind indicates that the new leader may be missing committed records without knowing it. Its
+	// log must get incomplete.ElectedOutOfSync before the change is proposed.
 	Behind bool
 }
 
 // Recover elects the best log of a partition that has been waiting for the given time. It returns
-// false if the partition must wait for an answer, a broker or a person.
+// false if the partition must keep waiting for a response, a broker or an operator.
 func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd, waited time.Duration) (RecoveryElection, bool) {
 	p := &t.Partitions[partition]
 	if !v.NeedsRecovery(t, p) {
@@ -113,8 +120,9 @@ func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd, waited 
 	var complete bool
 	if v.lastKnownUnfenced(p) && len(b.members) == len(p.LastKnown) {
 		best, complete = b.decide(waited)
-		// LastKnown stays while a leader is alone, and it may then have committed more. The
-		// current minimum ISR does not rule that out, because the leader may have had a lower one.
+		// LastKnown is not cleared while a leader is the only ISR member, and that leader may have
+		// committed more records. The current minimum ISR does not rule that out, because the
+		// minimum may have been lower at the time.
 		if last := v.reportedLogEnd(p.ISR[0], ends); complete && last != nil && !last.isComplete() {
 			complete = best.covers(*last)
 		}
@@ -138,11 +146,11 @@ func (v View) electAsSoleISR(t *metadata.Topic, partition int32, leader metadata
 	return c
 }
 
-// candidateLogs holds the answers of the replicas that may be elected.
+// candidateLogs holds the log ends that the replicas have reported for a recovery election.
 type candidateLogs struct {
 	members, others  []LogEnd
-	awaitingResponse bool // a live replica has not answered
-	unknownLog       bool // some other replica than a member has a log that cannot be compared
+	awaitingResponse bool // a live replica has not responded
+	unknownLog       bool // a replica that is not a member has a log that cannot be compared
 }
 
 func (v View) newCandidateLogs(p *metadata.Partition, ends []LogEnd) (b candidateLogs) {
@@ -161,8 +169,9 @@ func (v View) newCandidateLogs(p *metadata.Partition, ends []LogEnd) (b candidat
 
 func (b candidateLogs) all() []LogEnd { return slices.Concat(b.members, b.others) }
 
-// decide returns the log that may lead without a person's word, or nil. complete says that it has
-// all that the members can be asked to have, which after a power cut is what they had synced.
+// decide returns the log that may be elected without an operator's confirmation, or nil. complete
+// indicates that the log has everything that the members can be expected to have, which after a
+// power loss is what they had synced.
 func (b candidateLogs) decide(waited time.Duration) (best *LogEnd, complete bool) {
 	best, member := BestLog(b.all()), BestLog(b.members)
 	trusted := slices.ContainsFunc(b.members, LogEnd.isComplete)
@@ -171,13 +180,13 @@ func (b candidateLogs) decide(waited time.Duration) (best *LogEnd, complete bool
 	case best != nil && !trusted && slices.ContainsFunc(b.members, best.covers):
 		return best, true
 	case member == nil, !trusted && best.End == 0 && slices.ContainsFunc(b.members, LogEnd.mayHideRecords):
-		return nil, false // a mount or a repair may bring their records back
+		return nil, false // mounting a disk or repairing a log may bring their records back
 	case member.End == 0 && member.Causes&incomplete.NewDisk != 0 &&
 		(b.unknownLog || slices.ContainsFunc(b.others, hasRecords)): // the real disk may return
 		return nil, false
 	case trusted && (best.HighWatermark <= member.End || best.Replica == member.Replica):
-		// A later epoch on another replica proves nothing: its records may never have been
-		// committed.
+		// A later epoch on another replica is no evidence of a loss: its records may never have
+		// been committed.
 		return member, true
 	case !trusted && b.unknownLog && (waited < AbsentReplicaWait || !slices.ContainsFunc(b.others, LogEnd.isIntact)):
 		return nil, false
@@ -185,7 +194,7 @@ func (b candidateLogs) decide(waited time.Duration) (best *LogEnd, complete bool
 	return best, false
 }
 
-// isIntact is whole, but for the mark of an election that was not completed.
+// isIntact is like isComplete, but ignores the mark left by an election that was not completed.
 func (e LogEnd) isIntact() bool {
 	return !e.Unservable && !(e.Causes &^ incomplete.ElectedOutOfSync).IndicatesLoss()
 }

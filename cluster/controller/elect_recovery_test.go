@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// Broker 1 was alone in sync, and is back without proof.
+// Broker 1 was the only ISR member, and has restarted with an unverified log.
 func TestIntactLogIsElectedOverMarkedLog(t *testing.T) {
 	const waits = metadata.NoBroker
 	older, intact := LogEnd{End: 100, Causes: incomplete.OlderDisk}, LogEnd{End: 1000}
@@ -52,8 +52,9 @@ func TestIntactLogIsElectedOverMarkedLog(t *testing.T) {
 	}
 }
 
-// Broker 1 led alone after the others had restarted. Whatever the minimum is now, it may have been
-// 1 then, so the others are complete only if they are known to have all that broker 1 had.
+// Broker 1 was the only ISR member after the others had restarted. Whatever the minimum ISR is now,
+// it may have been 1 then, so the others are complete only if they are known to have all that
+// broker 1 had.
 func TestRecoveryDoesNotTrustTheCurrentMinISR(t *testing.T) {
 	for _, minimum := range []string{"", "1", "2"} {
 		for last, behind := range map[LogEnd]bool{
@@ -81,7 +82,7 @@ func TestRecoveryDoesNotTrustTheCurrentMinISR(t *testing.T) {
 	}
 }
 
-// All three logs were damaged. Broker 1 noticed first, and began to copy its log again.
+// All three logs were corrupt. Broker 1 noticed first, and began to rebuild its log.
 func TestEmptiedReplicaIsNotElectedOverCorruptOnes(t *testing.T) {
 	for corrupt, leads := range map[LogEnd]bool{
 		{Unservable: true}: false,

@@ -6,29 +6,30 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// PartitionCountError refuses a partition count that is not positive or not an increase.
+// PartitionCountError rejects a partition count that is not positive or not an increase.
 type PartitionCountError struct{ Reason string }
 
 func (e *PartitionCountError) Error() string { return e.Reason }
 
-// TooManyPartitionsError refuses a request that creates more partitions than one request may.
+// TooManyPartitionsError rejects a request that creates more partitions than one request may.
 type TooManyPartitionsError struct{ Requested, Max int64 }
 
 func (e *TooManyPartitionsError) Error() string {
 	return fmt.Sprintf("Cannot create %d partitions: the limit is %d per request.", e.Requested, e.Max)
 }
 
-// ReplicationFactorError refuses a replication factor: zero, or more than there are brokers.
+// ReplicationFactorError rejects a replication factor, such as zero or more than the number of
+// brokers.
 type ReplicationFactorError struct{ Reason string }
 
 func (e *ReplicationFactorError) Error() string { return e.Reason }
 
-// AssignmentError refuses an assignment of replicas.
+// AssignmentError rejects a replica assignment.
 type AssignmentError struct{ Reason string }
 
 func (e *AssignmentError) Error() string { return e.Reason }
 
-// ConfigError refuses a setting.
+// ConfigError rejects a setting.
 type ConfigError struct {
 	Name   string
 	Reason string
@@ -45,7 +46,7 @@ type RequestError struct{ Reason string }
 
 func (e *RequestError) Error() string { return e.Reason }
 
-// ConfigOperationError refuses an operation that IncrementalAlterConfigs does not have.
+// ConfigOperationError rejects an operation that IncrementalAlterConfigs does not define.
 type ConfigOperationError struct{ Op Op }
 
 func (e *ConfigOperationError) Error() string {
@@ -60,7 +61,7 @@ func badAssignment(format string, args ...any) error {
 	return &AssignmentError{fmt.Sprintf(format, args...)}
 }
 
-// NoReassignmentError refuses to cancel the reassignment of a partition that is not being
+// NoReassignmentError rejects a request to cancel the reassignment of a partition that is not being
 // reassigned.
 type NoReassignmentError struct{}
 

@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// TopicPartition names one partition.
+// TopicPartition identifies a partition by topic name and index.
 type TopicPartition struct {
 	Topic     string
 	Partition int32
@@ -22,9 +22,9 @@ func (v View) Fence(id metadata.BrokerID) (metadata.FenceBroker, bool) {
 	return fences[0], true
 }
 
-// FenceGroups divides verdicts into the groups to pass to FenceAll, in order. The brokers of a rack
-// form one group. An earlier start of this broker stays separate, because Liveness.Tick puts it
-// last so that it remains in the ISRs.
+// FenceGroups divides fence decisions into the groups to pass to FenceAll, in order. The brokers of
+// a rack form one group. A previous incarnation of this broker forms its own group, because
+// Liveness.Tick puts it last so that it remains in the ISRs.
 func (v View) FenceGroups(decisions []FenceDecision) (groups [][]FenceDecision) {
 	groupOf := map[string]int{}
 	for _, decision := range decisions {
@@ -80,8 +80,9 @@ func (v View) FenceAll(dead []FenceDecision) (fences []metadata.FenceBroker, res
 	return fences, rest
 }
 
-// RepairTopic returns the changes that a topic needs: it removes fenced ISR members, elects missing leaders and completes reassignments.
-// A draining broker that has had to lead gives that up as soon as another ISR member can lead.
+// RepairTopic returns the changes that a topic needs: it removes fenced ISR members, elects missing
+// leaders and completes reassignments. A draining broker that had to remain the leader is replaced
+// as soon as another ISR member can lead.
 func (v View) RepairTopic(t *metadata.Topic) []metadata.PartitionChange {
 	v.minISRCache = &minISRCache{}
 	return v.appendRepairs(nil, t, func(*metadata.Partition) bool { return true })
@@ -177,7 +178,8 @@ func (v View) electUnclean(c *metadata.PartitionChange, p *metadata.Partition) b
 	return false
 }
 
-// PartitionsAwaiting counts the leaderless partitions whose election needs an absent broker, and names their topics.
+// PartitionsAwaiting counts the leaderless partitions whose election is waiting for the given
+// broker, and lists their topics.
 func (v View) PartitionsAwaiting(id metadata.BrokerID) (partitions int, topics []string) {
 	for t := range v.Image.Topics() {
 		before := partitions
@@ -249,7 +251,7 @@ func MinISR(v View, topic string, p *metadata.Partition) int {
 	return p.MinISR(v.configuredMinISR(topic))
 }
 
-// setMinISR sets the minimum of a change to match its replicas.
+// setMinISR sets c.MinInsync to match the replicas of the change.
 func (v View) setMinISR(c *metadata.PartitionChange, topic string) {
 	c.MinInsync = int32(metadata.MinISR(v.configuredMinISR(topic), len(c.Replicas), len(c.Adding), len(c.Removing)))
 }

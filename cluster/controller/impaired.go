@@ -10,13 +10,14 @@ import (
 // unimpaired reports whether the cluster has no reason to avoid a broker.
 func (v View) unimpaired(id metadata.BrokerID) bool { return !v.Impaired.Avoids(id) }
 
-// fitness says how well a replica would lead. Earlier elements weigh more:
+// fitness scores a replica as a leader. Scores are compared element by element:
 //
-//  1. It can take the role and append.
-//  2. How many of the ISR and ELR can copy from it, up to min.insync.replicas.
-//  3. How many of all replicas can, up to that minimum, but at least two.
-//  4. It is not impaired.
-//  5. How many of the replicas that a reassignment adds can copy from it.
+//  1. Whether it can become the leader and append.
+//  2. How many members of the ISR and ELR can replicate from it, up to min.insync.replicas.
+//  3. How many of all replicas can replicate from it, up to that minimum or two, whichever is
+//     higher.
+//  4. Whether it is unimpaired.
+//  5. How many of the replicas that a reassignment adds can replicate from it.
 //
 // The counts are capped, because a leader that reaches enough followers should stay.
 type fitness [5]int
@@ -34,13 +35,14 @@ func (v View) fitnessOf(p *metadata.Partition, id metadata.BrokerID, minISR int3
 	return fitness{1, min(inSync, int(minISR)), min(all, max(2, int(minISR))), well, v.countReplicating(id, p.Adding)}
 }
 
-// countReplicating counts those of some replicas that would get a leader's records, itself included.
+// countReplicating counts how many of the given replicas would receive a leader's records,
+// including the leader itself.
 func (v View) countReplicating(leader metadata.BrokerID, replicas []metadata.BrokerID) int {
 	return countFunc(replicas, func(r metadata.BrokerID) bool { return v.unfenced(r) && v.Impaired.CanReplicate(leader, r) })
 }
 
-// fittest returns the first of the candidates that would lead best, or id if none is fitter. Since
-// a leadership only ever moves to a fitter replica, it comes to rest.
+// fittest returns the first candidate with the highest fitness, or id if none is fitter than id.
+// Leadership only ever moves to a strictly fitter replica, so it cannot oscillate.
 func (v View) fittest(p *metadata.Partition, id metadata.BrokerID, candidates []metadata.BrokerID, minISR int32,
 ) metadata.BrokerID {
 	best := v.fitnessOf(p, id, minISR)
@@ -52,7 +54,8 @@ func (v View) fittest(p *metadata.Partition, id metadata.BrokerID, candidates []
 	return id
 }
 
-// successor is Image.Successor, but takes a fitter replica of the same list if there is one.
+// successor is like Image.Successor, but prefers a fitter replica from the same list (the ISR or
+// the ELR).
 func (v View) successor(p *metadata.Partition, minISR int32) (metadata.BrokerID, bool) {
 	id, ok := v.Image.Successor(p)
 	switch {
@@ -64,8 +67,10 @@ func (v View) successor(p *metadata.Partition, minISR int32) (metadata.BrokerID,
 	return v.fittest(p, id, p.ELR, minISR), true
 }
 
-// unreachableELR returns the members of the ELR that cannot rejoin the ISR under this leader. Only these
-// may replace a live leader: they lack its records with acks=1, which the others will still copy.
+// unreachableELR returns the ELR members that cannot rejoin the ISR under the current leader,
+// because the leader is disconnected from them or from the controller. Only these ELR members may
+// replace a live leader: every ELR member is missing the leader's records with acks=1, and the
+// others can still replicate them.
 func (v View) unreachableELR(p *metadata.Partition) []metadata.BrokerID {
 	s := &v.Impaired
 	return slices.DeleteFunc(slices.Clone(p.ELR), func(id metadata.BrokerID) bool {
@@ -73,8 +78,9 @@ func (v View) unreachableELR(p *metadata.Partition) []metadata.BrokerID {
 	})
 }
 
-// AvoidImpaired gives each partition its fittest leader, and takes the followers that
-// impairment.State.Excludes out of its ISR. If no replica can write, the leader stays and serves reads.
+// AvoidImpaired gives each partition its fittest leader, and removes from its ISR the followers
+// that impairment.State.Excludes selects. If no replica can write, the leader stays and serves
+// reads.
 func (v View) AvoidImpaired() []metadata.PartitionChange {
 	return v.avoidImpairedIn(func(*metadata.Topic) bool { return true })
 }
@@ -134,7 +140,8 @@ func (v View) avoidImpaired(t *metadata.Topic, partition int32) (metadata.Partit
 	return c, c.Leader != p.Leader || !sameMembers(c.ISR, p.ISR)
 }
 
-// withoutExcluded removes followers one by one, so that each decision counts those that are left.
+// withoutExcluded removes the excluded followers from an ISR one by one, so that each decision
+// counts only the remaining members.
 func (v View) withoutExcluded(c *metadata.PartitionChange, isr []metadata.BrokerID) []metadata.Member {
 	left := make([]impairment.Replica, len(isr))
 	for i, id := range isr {
@@ -151,7 +158,8 @@ func (v View) withoutExcluded(c *metadata.PartitionChange, isr []metadata.Broker
 	return v.isrLists.members(isr)
 }
 
-// wouldKeepLeadership reports whether AvoidImpaired would leave a partition as it is under another leader.
+// wouldKeepLeadership reports whether AvoidImpaired would leave a partition unchanged if the given
+// broker became its leader.
 func (v View) wouldKeepLeadership(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
 	badLink := func(o metadata.BrokerID) bool { return v.Impaired.AvoidsLink(id, o) }
 	return v.unimpaired(id) && !slices.ContainsFunc(p.ISR, badLink) &&

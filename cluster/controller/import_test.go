@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// TestImportedTopicsKeepIDsAndEpochs: what Kafka wrote before this broker was there is led by it with a newer epoch.
+// This broker leads the partitions that Kafka wrote, in a newer leader epoch.
 func TestImportedTopicsKeepIDsAndEpochs(t *testing.T) {
 	v := View{Image: metadata.Empty(), Self: 4}
 	draw := RandomInputs{ID: uuid.UUID{1}}

@@ -9,7 +9,7 @@ import (
 
 const cleanupPolicy = "cleanup.policy"
 
-// checkInternalTopicPolicy refuses settings under which retention would delete the state in one of
+// checkInternalTopicPolicy rejects settings under which retention would delete the state in one of
 // Karst's internal topics.
 func checkInternalTopicPolicy(topic string, configs map[string]string) error {
 	if !metadata.IsKarstInternal(topic) || strings.TrimSpace(configs[cleanupPolicy]) == "compact" {

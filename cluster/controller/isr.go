@@ -15,12 +15,12 @@ type ISRChange struct {
 	LeaderEpoch    metadata.LeaderEpoch
 	PartitionEpoch metadata.PartitionEpoch
 	ISR            []metadata.Member
-	// Successor, if set, is the member of ISR that takes the leadership over. A leader that leaves itself out of ISR lacks
-	// committed records, and does not stay eligible. A successor that was not eligible begins
-	// alone, and needs incomplete.ElectedOutOfSync.
+	// Successor, if set, is the member of ISR that becomes the leader. A leader that omits itself
+	// from ISR is missing committed records, and does not join the ELR. A successor that was in
+	// neither the ISR nor the ELR becomes the only ISR member, and its log needs incomplete.ElectedOutOfSync.
 	Successor *metadata.Member
-	// LossReported says that the leader has already reported whatever the successor may lack, which then
-	// needs no mark.
+	// LossReported indicates that the leader has already reported any records that the successor
+	// may be missing, so the successor's log needs no mark.
 	LossReported bool
 }
 
@@ -67,8 +67,8 @@ func (v View) LeaveISR(id metadata.BrokerID, of []TopicPartition) (changes []met
 	return changes
 }
 
-// TakeOver gives a partition to a member of its ISR or ELR, in place of the leader of the given
-// epoch, which lacks records and leaves both.
+// TakeOver makes a member of a partition's ISR or ELR the leader. It replaces the leader of the
+// given epoch, which is missing records and therefore ends up in neither the ISR nor the ELR.
 func (v View) TakeOver(id metadata.BrokerID, of TopicPartition, epoch metadata.LeaderEpoch,
 ) (metadata.PartitionChange, bool) {
 	t, ok := v.Image.Topic(of.Topic)

@@ -16,17 +16,19 @@ const (
 	ProbeTimeout = 250 * time.Millisecond
 	// maxPollGap is the longest time between two heartbeats to a broker that does not respond.
 	maxPollGap = time.Second
-	// multiFailureDelay is how much longer the controller waits when several brokers fall silent at
-	// once: then its own network or CPU may be the cause. It does not wait if they share a rack,
-	// their ports accept nothing, and it hears another rack: that is the loss of a zone.
+	// multiFailureDelay is how much longer the controller waits when several brokers fall silent
+	// simultaneously, because its own network or CPU may then be the cause. It does not wait if
+	// they share a rack, their ports accept no connections, and it receives heartbeats from another
+	// rack: that is the failure of an availability zone.
 	multiFailureDelay = time.Second
-	// A gap above maxTickGap between two ticks means that this process was paused. Heartbeats missed meanwhile do not count.
+	// A gap above maxTickGap between two ticks means that this process was paused. Heartbeats that
+	// were missed during the gap do not count.
 	maxTickGap = 500 * time.Millisecond
 	// unregisteredTTL is how long the state of an unregistered process is kept.
 	unregisteredTTL = time.Minute
 )
 
-// Reason says why a broker is considered dead.
+// Reason describes why a broker is considered dead.
 type Reason string
 
 // The reasons why a broker is considered dead.
@@ -36,14 +38,15 @@ const (
 	ReasonGossip Reason = "it is not responding, and gossip reports it as dead"
 )
 
-// FenceDecision is a broker that is to be fenced.
+// FenceDecision names a broker that is to be fenced, and the reason.
 type FenceDecision struct {
 	Member metadata.Member
 	Reason Reason
 }
 
-// Liveness is the controller's failure detector. A process exit counts at once, missing heartbeats after a timeout. Gossip only
-// shortens that timeout. Liveness is not safe for concurrent use.
+// Liveness is the controller's failure detector. A broker is considered dead immediately if its
+// process exits, and after a timeout if its heartbeats stop. Gossip only shortens that timeout.
+// Liveness is not safe for concurrent use.
 type Liveness struct {
 	processes map[metadata.Member]*processLiveness
 	since     time.Time // silence before this time does not count
@@ -84,9 +87,9 @@ func (l *Liveness) RecordHeartbeat(m metadata.Member, now time.Time) {
 	s.lastContact, s.listens = now, false
 }
 
-// RecordPoll records that this broker is sending its periodic heartbeat to the broker id. A broker's
-// silence only counts while it is being polled, so a change of target or a gap in the polling
-// cancels the effect of RecordResponse.
+// RecordPoll records that this broker is sending its periodic heartbeat to the broker id. A
+// broker's silence only counts while it is being polled, so a change of target or a gap in the
+// polling cancels the effect of RecordResponse.
 func (l *Liveness) RecordPoll(id metadata.BrokerID, now time.Time) {
 	if id != l.polled || now.Sub(l.polledAt) > maxPollGap {
 		l.resetPolls()
@@ -114,7 +117,7 @@ func (l *Liveness) RecordResponse(m metadata.Member, now time.Time) {
 	l.polled, l.polledAt = m.Broker, now
 }
 
-// RecordExit records a process exit: its connections broke and its port refuses new ones.
+// RecordExit records a process exit: its connections broke, and new ones fail with ECONNREFUSED.
 func (l *Liveness) RecordExit(m metadata.Member, now time.Time) { l.stateOf(m, now).exited = true }
 
 // RecordGossip records whether gossip reports a process as alive.
@@ -137,7 +140,7 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 		l.resetPolls()
 	}
 	l.last = now
-	probed := now.Sub(l.since) > ProbeTimeout // a new controller has had time to try the ports
+	probed := now.Sub(l.since) > ProbeTimeout // a new controller has had time to probe the ports
 	var silent, out []FenceDecision
 	racks := map[string]bool{} // of the silent brokers
 	registered := make(map[metadata.Member]bool, len(brokers))
@@ -148,7 +151,7 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 			continue
 		}
 		s := l.processes[m]
-		if b.Fenced { // start afresh when it registers again
+		if b.Fenced { // reset the state for its next registration
 			if s != nil {
 				*s = processLiveness{lastContact: now, updated: now}
 			}
@@ -175,9 +178,9 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 	if len(silent) < 2 {
 		return append(out, silent...)
 	}
-	// After a restart of all brokers, this one may be the controller before it has registered. Its
-	// earlier start is fenced last, so that its logs count in the elections: it is known to be back,
-	// and after a restore the others' disks may be older.
+	// After a restart of all brokers, this broker may become the controller before it has
+	// registered. Its previous incarnation is fenced last, so that its logs count in the elections:
+	// this broker is known to be back, and after a restore the other brokers' disks may be older.
 	if i := slices.IndexFunc(silent, func(v FenceDecision) bool { return v.Member.Broker == self.Broker }); i >= 0 {
 		silent = slices.Concat(silent[:i], silent[i+1:], silent[i:i+1])
 	}
@@ -190,7 +193,7 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 	return out
 }
 
-// hasContactOutside reports whether a broker outside the given racks has just been heard.
+// hasContactOutside reports whether a broker outside the given racks has just been in contact.
 func (l *Liveness) hasContactOutside(racks map[string]bool, brokers []*metadata.Broker, now time.Time) bool {
 	return slices.ContainsFunc(brokers, func(b *metadata.Broker) bool {
 		s := l.processes[metadata.Member{Broker: b.ID, Incarnation: b.Incarnation}]

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// livenessFixture has brokers 1 (this one) to 4 and a clock.
+// livenessFixture has brokers 1 (this one) to 4, and a fake clock.
 type livenessFixture struct {
 	*Liveness
 	now     time.Time
@@ -29,7 +29,8 @@ func (b *livenessFixture) member(id metadata.BrokerID) metadata.Member {
 	return metadata.Member{Broker: id, Incarnation: b.brokers[id-1].Incarnation}
 }
 
-// run lets time pass while the named brokers are heard, and returns the first verdicts and when they came.
+// run advances the clock while the given brokers send heartbeats, and returns the first fence
+// decisions and when they were made.
 func (b *livenessFixture) run(d time.Duration, heard ...metadata.BrokerID) ([]FenceDecision, time.Duration) {
 	for passed := time.Duration(0); passed < d; {
 		b.now, passed = b.now.Add(25*time.Millisecond), passed+25*time.Millisecond
@@ -46,7 +47,7 @@ func (b *livenessFixture) run(d time.Duration, heard ...metadata.BrokerID) ([]Fe
 func TestExitedBrokerIsFencedImmediately(t *testing.T) {
 	b := newLivenessFixture()
 	b.run(time.Second, 2, 3, 4)
-	b.RecordExit(metadata.Member{Broker: 3, Incarnation: uuid.UUID{99}}, b.now) // an earlier start of it
+	b.RecordExit(metadata.Member{Broker: 3, Incarnation: uuid.UUID{99}}, b.now) // a previous incarnation
 	if v, _ := b.run(time.Second, 2, 3, 4); v != nil {
 		t.Errorf("the end of an earlier start: %v", v)
 	}
@@ -75,7 +76,7 @@ func TestSilentBrokerIsFencedAfterTimeout(t *testing.T) {
 	}
 }
 
-// TestGossipAloneDoesNotFenceABroker: who answers lives; gossip only makes silence count sooner.
+// A broker that sends heartbeats is alive. Gossip only shortens the timeout for a silent one.
 func TestGossipAloneDoesNotFenceABroker(t *testing.T) {
 	b := newLivenessFixture()
 	b.run(time.Second, 2, 3, 4)
@@ -96,7 +97,7 @@ func TestGossipAloneDoesNotFenceABroker(t *testing.T) {
 	}
 }
 
-// TestSimultaneousFailuresDelayFencing: then it may be the controller itself that is cut off.
+// If several brokers fall silent together, the controller itself may be disconnected.
 func TestSimultaneousFailuresDelayFencing(t *testing.T) {
 	b := newLivenessFixture()
 	b.run(time.Second, 2, 3, 4)
@@ -106,7 +107,8 @@ func TestSimultaneousFailuresDelayFencing(t *testing.T) {
 	}
 }
 
-// TestPausedControllerDoesNotFenceOtherBrokers: a controller that was stopped for half a minute suspects nobody for it.
+// A controller that was stopped for half a minute does not count that time as the other brokers'
+// silence.
 func TestPausedControllerDoesNotFenceOtherBrokers(t *testing.T) {
 	b := newLivenessFixture()
 	b.RecordResponse(b.member(4), b.now)
@@ -117,7 +119,8 @@ func TestPausedControllerDoesNotFenceOtherBrokers(t *testing.T) {
 	}
 }
 
-// TestHungControllerIsFencedByItsSuccessor: the one after it has asked it all the time.
+// The next controller has been polling the hung one all along, so the silence before its term
+// counts.
 func TestHungControllerIsFencedByItsSuccessor(t *testing.T) {
 	b := newLivenessFixture()
 	b.RecordResponse(b.member(4), b.now)
@@ -129,7 +132,7 @@ func TestHungControllerIsFencedByItsSuccessor(t *testing.T) {
 	}
 }
 
-// TestLivenessStateIsResetAfterFencing: what was known of it does not fence it once more when it is back.
+// What was recorded about a broker before it was fenced does not fence it again when it returns.
 func TestLivenessStateIsResetAfterFencing(t *testing.T) {
 	b := newLivenessFixture()
 	b.run(silenceTimeout+time.Second, 2, 4)
@@ -156,8 +159,8 @@ func TestStateOfUnregisteredProcessesExpires(t *testing.T) {
 	}
 }
 
-// TestCPUStarvationBelowTheTimeoutsFencesNoBroker: ten minutes on processors that others use up. What brokers say comes up to just
-// below the limit late, gossip changes its mind, and the controller itself runs rarely and stands still at times.
+// This test simulates ten minutes on overloaded CPUs. Heartbeats are delayed by up to just below
+// the timeout, gossip flaps, and the controller itself runs rarely and is sometimes paused.
 func TestCPUStarvationBelowTheTimeoutsFencesNoBroker(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	upTo := func(d time.Duration) time.Duration { return time.Duration(rng.Int64N(int64(d))) }
@@ -175,7 +178,7 @@ func TestCPUStarvationBelowTheTimeoutsFencesNoBroker(t *testing.T) {
 			if given[id] {
 				limit = suspectedTimeout
 			}
-			if pause > maxTickGap { // what was said meanwhile lies in the sockets
+			if pause > maxTickGap { // heartbeats sent meanwhile are waiting in the sockets
 				due[id] = next.Add(upTo(limit - maxTickGap))
 			}
 			for !due[id].After(next) {
@@ -198,7 +201,7 @@ func TestCPUStarvationBelowTheTimeoutsFencesNoBroker(t *testing.T) {
 }
 
 // An election, a pause of this process or another controller's term has ended the heartbeats to a
-// former controller. It was not silent, only not asked.
+// former controller. It was not silent; it was just not polled.
 //
 // A broker is not fenced for being busy, or for heartbeats that nobody sent.
 func TestFormerControllerIsNotFencedWhileNotPolled(t *testing.T) {
@@ -234,7 +237,7 @@ func TestGossipDoesNotShortenTheTimeoutOfAStalledProcess(t *testing.T) {
 	if v, after := b.run(5*time.Second, 2, 4); len(v) != 1 || v[0].Reason != ReasonSilent || after < silenceTimeout {
 		t.Errorf("%v after %s", v, after)
 	}
-	b.RecordHeartbeat(b.member(3), b.now) // what was known of its port ends with the silence
+	b.RecordHeartbeat(b.member(3), b.now) // a heartbeat resets what was known about its port
 	if v, after := b.run(5*time.Second, 2, 4); len(v) != 1 || v[0].Reason != ReasonGossip {
 		t.Errorf("%v after %s", v, after)
 	}

@@ -12,21 +12,24 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// model is an image and what the brokers' logs really hold. Decisions are taken on the image of any moment and applied
-// later, as the metadata log does it.
+// model holds an image and what the brokers' logs really contain. Decisions may be made on one
+// image and applied to a later one, as happens with the metadata log.
 type model struct {
 	t             *rapid.T
 	im            *metadata.Image
 	index         uint64
 	incarnationNo map[metadata.BrokerID]byte // incarnations
-	// hw is the high watermark of each partition, has how much of it each broker has for sure.
+	// hw is the high watermark of each partition, and has is how many records each replica is
+	// certain to have.
 	hw  map[int32]int
 	has map[replica]int
-	// known is who was in ISR and ELR when they last had everything, all of them.
+	// known lists the members of the ISR and ELR at the last time when all of them had every
+	// committed record.
 	known map[int32][]metadata.BrokerID
-	// late are decisions under way.
+	// late holds the commands that are decided but not yet applied.
 	late []metadata.Command
-	// off are brokers that lost something and have not registered since: what the image says of them is not true.
+	// off holds the brokers that have lost records and have not registered since, so the image is
+	// wrong about them.
 	off  map[metadata.BrokerID]bool
 	seen map[string]int
 }
@@ -83,7 +86,7 @@ func (w *model) apply(c metadata.Command) error {
 	return err
 }
 
-// note remembers who was in ISR and ELR as long as all of them have everything.
+// note records the members of the ISR and ELR, as long as all of them have every committed record.
 func (w *model) note(t *metadata.Topic) {
 	for i := range t.Partitions {
 		n, p := int32(i), &t.Partitions[i]
@@ -94,7 +97,8 @@ func (w *model) note(t *metadata.Topic) {
 	}
 }
 
-// lost lowers the high watermark to what a new leader has, and sees to it that this was the most that could be saved.
+// lost lowers the high watermark to what a new leader has, and checks that no other choice would
+// have saved more.
 func (w *model) lost(before *metadata.Topic, c metadata.Command) {
 	for i := range w.topic().Partitions {
 		n, p, old := int32(i), &w.topic().Partitions[i], &before.Partitions[i]
@@ -117,7 +121,7 @@ func unclean(c metadata.Command) bool {
 	return ok && slices.ContainsFunc(a.Changes, func(ch metadata.PartitionChange) bool { return ch.Kind == metadata.ChangeUnclean })
 }
 
-// register starts a broker again; without proof its log lost everything.
+// register restarts a broker. Unless verified is set, its logs lose everything.
 func (w *model) register(id metadata.BrokerID, verified bool) {
 	old := incarnation(id, w.incarnationNo[id])
 	w.incarnationNo[id]++
@@ -133,7 +137,7 @@ func (w *model) register(id metadata.BrokerID, verified bool) {
 	}
 }
 
-// lose takes from a broker's logs what was not synced.
+// lose drops the unsynced records from a broker's logs.
 func (w *model) lose(id metadata.BrokerID) {
 	w.note(w.topic())
 	for i := range int32(partitions) {
@@ -142,7 +146,7 @@ func (w *model) lose(id metadata.BrokerID) {
 	}
 }
 
-// check: who is in ISR or ELR has everything below the high watermark.
+// check verifies that every member of the ISR and ELR has all records below the high watermark.
 func (w *model) check(c metadata.Command) {
 	t := w.topic()
 	if t == nil {
@@ -167,7 +171,7 @@ func (w *model) check(c metadata.Command) {
 	}
 }
 
-// produce moves high watermarks: all of the ISR have what is below.
+// produce advances the high watermarks, and gives all ISR members the records below them.
 func (w *model) produce() {
 	for i := range w.topic().Partitions {
 		n, p := int32(i), &w.topic().Partitions[i]
@@ -183,7 +187,7 @@ func (w *model) produce() {
 	}
 }
 
-// isr is what a leader proposes: any of its followers that live, after they have caught up.
+// isr proposes an ISR as a leader would: any of its live followers, after they have caught up.
 func (w *model) isr(n int32, v View) {
 	p := &w.topic().Partitions[n]
 	if p.Leader == metadata.NoBroker {
@@ -223,7 +227,7 @@ func (w *model) step() {
 	case "lose":
 		w.lose(id)
 		w.register(id, false)
-	case "power": // all lose it at once, and some never had what others have
+	case "power": // all lose power together, and some never had what others have
 		for _, id := range rapid.Permutation([]metadata.BrokerID{1, 2, 3, 4}).Draw(w.t, "order") {
 			if c, ok := w.view().Fence(id); ok && rapid.Bool().Draw(w.t, "noticed") {
 				_ = w.apply(c)
@@ -304,7 +308,7 @@ func (w *model) change(c metadata.PartitionChange, err error) {
 	}
 }
 
-// propose applies at once, or when others were faster.
+// propose applies a command immediately, or delays it until after later commands.
 func (w *model) propose(c metadata.Command) {
 	if rapid.IntRange(0, 3).Draw(w.t, "late") == 0 {
 		w.late = append(w.late, c)
@@ -317,8 +321,8 @@ func (w *model) propose(c metadata.Command) {
 	w.seen[fmt.Sprintf("%T", c)]++
 }
 
-// heal brings all brokers back and lets the controller work until nothing is left to do: then every partition has a leader,
-// and the bar is met where brokers are.
+// heal brings all brokers back and runs the controller until it has nothing left to do. Every
+// partition must then have a leader, and the minimum ISR if there are enough brokers.
 func (w *model) heal() {
 	for id := metadata.BrokerID(1); id <= brokers; id++ {
 		w.register(id, true)
@@ -348,8 +352,10 @@ func (w *model) needsOperator(n int32, p *metadata.Partition) bool {
 	return p.Unverified && !slices.ContainsFunc(p.LastKnown, hasRecords) && slices.ContainsFunc(p.Replicas, hasRecords)
 }
 
-// TestISRAndELRHaveAllCommittedRecords lets brokers fail in all ways while the controller decides, also on old images: whoever
-// is in ISR or ELR has all that was committed, somebody always is, and in the end somebody leads.
+// TestISRAndELRHaveAllCommittedRecords injects all kinds of broker failures while the controller
+// makes decisions, some on stale images. It checks that every member of the ISR and ELR has all
+// committed records, that the two are never both empty, and that every partition ends up with a
+// leader.
 func TestISRAndELRHaveAllCommittedRecords(t *testing.T) {
 	seen := map[string]int{}
 	rapid.Check(t, func(t *rapid.T) {

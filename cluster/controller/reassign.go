@@ -9,20 +9,21 @@ import (
 // Reassignment is a request to move a partition to other replicas (KIP-455).
 type Reassignment struct {
 	TopicPartition
-	// Replicas is the target, the preferred leader first; nil cancels the reassignment that runs.
+	// Replicas is the target, with the preferred leader first. nil cancels the running
+	// reassignment.
 	Replicas []metadata.BrokerID
-	// KeepFactor refuses a target that would change the replication factor.
+	// KeepFactor rejects a target that would change the replication factor.
 	KeepFactor bool
-	// StartOnly leaves the completion to RepairTopic, even if no replica needs to be copied.
+	// StartOnly leaves the completion to RepairTopic, even if no new replica has to catch up.
 	StartOnly bool
 
-	abandonsReplica bool // the removed replica is lost, so the minimum replication factor cannot keep it
+	abandonsReplica bool // the removed replica is lost, so the minimum replication factor does not apply
 }
 
-// Reassign begins, replaces or cancels a reassignment. New replicas are added to the old ones,
+// Reassign starts, replaces or cancels a reassignment. New replicas are added to the old ones,
 // which are removed when the new ones are in the ISR (see finishReassignment). A target that only
-// reorders the replicas is done at once. Errors: *metadata.UnknownTopicError, *AssignmentError,
-// *ReplicationFactorError, *NoReassignmentError, *PolicyError.
+// reorders the replicas completes immediately. Errors: *metadata.UnknownTopicError,
+// *AssignmentError, *ReplicationFactorError, *NoReassignmentError, *PolicyError.
 func (v View) Reassign(r Reassignment) (metadata.PartitionChange, error) {
 	t, ok := v.Image.Topic(r.Topic)
 	if !ok || r.TopicPartition.Partition < 0 || int(r.TopicPartition.Partition) >= len(t.Partitions) {

@@ -12,14 +12,14 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Usage holds the sizes and traffic that the planner needs besides the image. A missing entry
+// Usage holds the sizes and traffic that placement needs in addition to the image. A missing entry
 // counts as unknown.
 type Usage struct {
 	Topics map[uuid.UUID]TopicUsage
 	Disks  map[metadata.BrokerID]Disk
 }
 
-// TopicUsage has a topic's sizes and traffic.
+// TopicUsage holds a topic's partition sizes and traffic.
 type TopicUsage struct {
 	Bytes   []int64 // by partition, on its leader's disk; placement.UnknownSize without a confirmed leader
 	Traffic int64   // bytes per second into each partition, on average
@@ -28,7 +28,7 @@ type TopicUsage struct {
 // Disk is the size and usage of a broker's log directories in bytes; see placement.Broker.
 type Disk struct {
 	Capacity, Used int64
-	Strays         int64 // the part of Used taken by logs that were set aside
+	Strays         int64 // the part of Used that stray logs take
 }
 
 // Size returns a partition's size, or placement.UnknownSize.
@@ -39,8 +39,8 @@ func (m TopicUsage) Size(partition int) int64 {
 	return m.Bytes[partition]
 }
 
-// PlacementBrokers converts the registered brokers to the planner's type. Brokers that may get replicas have
-// the role placement.RoleOpen.
+// PlacementBrokers converts the registered brokers to placement.Broker. Brokers that may get
+// replicas have placement.RoleOpen.
 func PlacementBrokers(v View, m Usage) (all []placement.Broker) {
 	for _, b := range v.Image.Brokers() {
 		place := placement.Broker{ID: int32(b.ID), Rack: b.Rack, Capacity: m.Disks[b.ID].Capacity, Used: m.Disks[b.ID].Used}
@@ -53,7 +53,8 @@ func PlacementBrokers(v View, m Usage) (all []placement.Broker) {
 	return all
 }
 
-// PlacementRequest describes the cluster to the planner, as it will be when the running moves have ended.
+// PlacementRequest describes the cluster for placement.NewPlan, as it will be when the running
+// reassignments have finished.
 func PlacementRequest(v View, m Usage, goal placement.Goal) placement.Request {
 	r := placement.Request{Goal: goal, Brokers: PlacementBrokers(v, m)}
 	r.Partitions = make([]placement.Partition, 0, v.Image.PartitionCount())
@@ -69,7 +70,7 @@ func PlacementRequest(v View, m Usage, goal placement.Goal) placement.Request {
 	return r
 }
 
-// removingReplicas returns the replicas that a running move removes.
+// removingReplicas returns the replicas that a running reassignment removes.
 func removingReplicas(p *metadata.Partition) (ids []int32) {
 	for _, id := range p.Removing {
 		ids = append(ids, int32(id))
@@ -83,7 +84,8 @@ func IsTiered(v View, topic string) bool {
 	return v.topicSetting(topic, "remote.storage.enable") == "true"
 }
 
-// TargetReplicas returns the replicas that a partition has when its running move, if any, has ended.
+// TargetReplicas returns the replicas that a partition will have when its running reassignment, if
+// any, has finished.
 func TargetReplicas(p *metadata.Partition) []int32 {
 	ids := make([]int32, 0, len(p.Replicas))
 	for _, id := range p.Replicas {
@@ -94,7 +96,7 @@ func TargetReplicas(p *metadata.Partition) []int32 {
 	return ids
 }
 
-// NewReassignment returns the Reassignment that moves a partition to the given brokers.
+// NewReassignment returns the Reassignment of a partition to the given brokers.
 func NewReassignment(topic string, partition int32, brokers []int32) Reassignment {
 	r := Reassignment{TopicPartition: TopicPartition{topic, partition}, Replicas: make([]metadata.BrokerID, len(brokers))}
 	for i, id := range brokers {
@@ -103,8 +105,9 @@ func NewReassignment(topic string, partition int32, brokers []int32) Reassignmen
 	return r
 }
 
-// PlanEvacuation plans the moves of a broker's replicas, except those that are already moving or
-// are Stranded. It returns an *AssignmentError unless every one of them can move.
+// PlanEvacuation plans the reassignment of a broker's replicas, except those that are already being
+// removed or are stranded (see StrandedReplica). It returns an *AssignmentError unless every one of
+// them can be reassigned.
 func PlanEvacuation(v View, id metadata.BrokerID, m Usage) (placement.Plan, error) {
 	r := PlacementRequest(v, m, placement.GoalRepair)
 	at := slices.IndexFunc(r.Brokers, func(b placement.Broker) bool { return b.ID == int32(id) })
@@ -133,7 +136,8 @@ func PlanEvacuation(v View, id metadata.BrokerID, m Usage) (placement.Plan, erro
 	return plan, err
 }
 
-// CheckReassignments returns an *AssignmentError unless every move can begin and has a leader to copy from.
+// CheckReassignments returns an *AssignmentError unless every reassignment can start and has a
+// leader to replicate from.
 func CheckReassignments(v View, reassignments []placement.Reassignment) error {
 	v.minISRCache = &minISRCache{}
 	for _, m := range reassignments {
@@ -149,8 +153,8 @@ func CheckReassignments(v View, reassignments []placement.Reassignment) error {
 	return nil
 }
 
-// SetThrottles returns the commands that throttle the moves which the given changes begin. Apply them
-// before the changes, or the moves begin at full speed.
+// SetThrottles returns the commands that throttle the reassignments which the given changes start.
+// Apply them before the changes, or the reassignments start at full speed.
 func SetThrottles(changes []metadata.PartitionChange, bytesPerSecond int64, auto bool) (cmds []metadata.Command) {
 	for part := range slices.Chunk(changes, maxThrottlesPerCommand) {
 		set := map[string]string{}
@@ -168,9 +172,10 @@ func SetThrottles(changes []metadata.PartitionChange, bytesPerSecond int64, auto
 	return cmds
 }
 
-// ClearThrottles returns the commands that keep the moves which the given changes begin at full speed.
-// They delete the throttles of earlier moves to the same replicas, which were cancelled or never
-// began. Apply them before the changes. A move that is running already keeps its throttle.
+// ClearThrottles returns the commands that let the reassignments which the given changes start run
+// at full speed. They delete the throttles of earlier reassignments to the same replicas, which
+// were cancelled or never started. Apply them before the changes. A reassignment that is already
+// running keeps its throttle.
 func ClearThrottles(v View, changes []metadata.PartitionChange) (cmds []metadata.Command) {
 	throttles := metadata.ThrottlesOf(v.Image)
 	var keys []string
@@ -190,11 +195,11 @@ func ClearThrottles(v View, changes []metadata.PartitionChange) (cmds []metadata
 	return cmds
 }
 
-// maxThrottlesPerCommand is how many throttles of moves one command sets or deletes.
+// maxThrottlesPerCommand is how many reassignment throttles one command sets or deletes.
 const maxThrottlesPerCommand = 10_000
 
-// DeleteEndedThrottles returns the commands that delete the throttles of moves which have ended, were
-// replaced or can no longer begin.
+// DeleteEndedThrottles returns the commands that delete the throttles of reassignments which have
+// finished, were replaced or can no longer start.
 func DeleteEndedThrottles(v View) []metadata.Command {
 	throttles := metadata.ThrottlesOf(v.Image)
 	c := metadata.SetConfigs{Resource: metadata.ReassignmentThrottles, CheckVersion: true, Version: v.Image.ConfigVersion(metadata.ReassignmentThrottles)}

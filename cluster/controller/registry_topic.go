@@ -23,7 +23,7 @@ const (
 	backupSetting      = "karst.backup"
 )
 
-// RegistryOwnedError refuses a request that would damage the schema registry's topic.
+// RegistryOwnedError rejects a request that could make the schema registry's topic lose data.
 type RegistryOwnedError struct{ Topic, Restriction string }
 
 func (e *RegistryOwnedError) Error() string {
@@ -110,8 +110,8 @@ func ReleasesRegistryTopic(v View, c ConfigChange) bool {
 		})
 }
 
-// CheckRegistryTopicChange checks that a client's change of settings does not damage the registry's
-// topic.
+// CheckRegistryTopicChange rejects a client's change of settings that would endanger the registry's
+// topic, or that sets the mark on another topic.
 func CheckRegistryTopicChange(v View, c metadata.SetConfigs, asked ConfigChange) (metadata.SetConfigs, error) {
 	if c.Resource.Type != metadata.ResourceTopic {
 		return c, nil

@@ -106,7 +106,8 @@ func TestOnlyOtherBrokersOfOneRackAreFencedTogether(t *testing.T) {
 	}
 }
 
-// unreachableState is the verdict on a broker with a closed port. Its links name every other broker.
+// unreachableState is the impairment state for a broker with a closed port. Its links to all other
+// brokers are listed too.
 func unreachableState(v View, id metadata.BrokerID) impairment.State {
 	s := impaired(impairment.Unreachable, id)
 	s.Controller = 1
@@ -241,7 +242,7 @@ func BenchmarkScalePlacement(b *testing.B) {
 	}
 }
 
-// BenchmarkScaleFailures decides about 200,000 partitions on 99 brokers.
+// BenchmarkScaleFailures measures decisions for 200,000 partitions on 99 brokers.
 func BenchmarkScaleFailures(b *testing.B) {
 	v := threeRacks(b, 99, 10_000, 20)
 	b.Run("fence-and-apply-rack", func(b *testing.B) {

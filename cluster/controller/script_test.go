@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// TestScripts runs the specification in testdata. What is decided is applied to the image of the script.
+// TestScripts runs the specification in testdata. Each decision is applied to the script's image.
 //
 // Leaders come from the ISR, then the ELR; an unclean election must be enabled or requested.
 func TestScripts(t *testing.T) {
@@ -115,7 +115,7 @@ func (s *script) line(cmd string, words []string) string {
 	return ""
 }
 
-// decide makes one of the controller's decisions, applies it, and shows what it came to.
+// decide makes one of the controller's decisions, applies it, and prints the result.
 func (s *script) decide(bare []string, fields map[string]string) string {
 	number := func(text string) int32 {
 		n, err := strconv.ParseInt(text, 10, 32)
@@ -210,7 +210,7 @@ func (s *script) decide(bare []string, fields map[string]string) string {
 	return strings.TrimSpace(note + s.changed(before))
 }
 
-// changed shows the partitions that are others now.
+// changed prints the partitions that differ from those in before.
 func (s *script) changed(before *metadata.Image) string {
 	var b strings.Builder
 	for _, c := range metadata.Diff(before, s.im).Topics {

@@ -6,20 +6,22 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A move copies from a leader to a spare broker. A replica of a dead broker may lack either, and a
-// decommission that waited for it would never end. Such a replica is stranded. Only a person gives
-// it up, for the partitions that were shown, and that means one of three things:
+// A reassignment needs a leader to replicate from, and a spare broker to replicate to. For a
+// replica on a dead broker, either may be missing, and a decommission that waited for the
+// reassignment would never finish. Such a replica is called stranded. Only an operator can abandon
+// it, and only for the partitions that were listed to them. Abandoning a replica means one of three
+// things:
 //
-//   - If the partition has a leader, it keeps one replica less.
-//   - If it can wait for another broker that has all its committed records, it goes on waiting,
-//     with an empty replica in place of this one.
-//   - Otherwise it is lost, and gets a leader by an unclean election.
+//   - If the partition has a leader, it continues with one replica fewer.
+//   - If it can wait for another broker that has all its committed records, it keeps waiting, with
+//     an empty replica in place of the stranded one.
+//   - Otherwise records may be lost, and the partition gets a leader by an unclean election.
 
-// StrandedReplica is a replica on a dead broker that no reassignment can replace, because its partition
-// has no leader or no broker is spare.
+// StrandedReplica is a replica on a dead broker that no reassignment can replace, because its
+// partition has no leader or there is no spare broker.
 type StrandedReplica struct {
 	TopicPartition
-	// Lost says that no other replica is known to have all committed records.
+	// Lost indicates that no other replica is known to have all committed records.
 	Lost bool
 }
 
@@ -47,8 +49,8 @@ func (v View) StrandedReplicas(id metadata.BrokerID) (all []StrandedReplica) {
 }
 
 // waitsForOtherReplica reports whether a leaderless partition would wait for a registered broker,
-// other than id, that has all committed records. It would not wait if unclean elections are on,
-// because an empty new replica would then lead at once.
+// other than id, that has all committed records. It would not wait if unclean elections are
+// enabled, because an empty new replica would then become the leader immediately.
 func (v View) waitsForOtherReplica(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
 	complete := slices.ContainsFunc(slices.Concat(p.ISR, p.ELR), func(other metadata.BrokerID) bool {
 		_, registered := v.Image.Broker(other)
@@ -88,9 +90,10 @@ func (v View) addSpareReplicas(replicas []metadata.BrokerID, n int, load map[met
 	return replicas
 }
 
-// AbandonReplicas returns the changes that abandon the stranded replicas of a broker which the operator has
-// agreed to. It leaves out replicas that are not stranded any more, and those whose Lost flag has
-// changed since the agreement. ends are the log ends of the live replicas. Error: *AssignmentError.
+// AbandonReplicas returns the changes that abandon those stranded replicas of a broker which the
+// operator has confirmed. It skips replicas that are no longer stranded, and those whose Lost flag
+// has changed since the confirmation. ends are the log ends of the live replicas. Error:
+// *AssignmentError.
 func (v View) AbandonReplicas(id metadata.BrokerID, agreed []StrandedReplica, ends map[TopicPartition][]LogEnd,
 ) (changes []metadata.PartitionChange, err error) {
 	now, load := map[StrandedReplica]bool{}, v.replicasPerBroker()
@@ -124,10 +127,12 @@ func (v View) AbandonReplicas(id metadata.BrokerID, agreed []StrandedReplica, en
 }
 
 // electAfterLoss elects the live replica with the longest log, or else a new and empty one. A
-// leader that lacks archived records copies them before it serves.
+// leader that is missing archived records fetches them from the object store before it serves
+// clients.
 //
 // All replicas that are down are replaced. One that returned as a follower would truncate what may
-// be the last copy of the lost records, whereas a log that is not assigned is set aside.
+// be the last copy of the lost records, whereas a log that is no longer assigned is kept as a stray
+// log.
 func (v View) electAfterLoss(t *metadata.Topic, index int32, ends []LogEnd, load map[metadata.BrokerID]int,
 ) (c metadata.PartitionChange, err error) {
 	p := &t.Partitions[index]

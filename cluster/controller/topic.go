@@ -16,8 +16,8 @@ const UseDefault = -1
 // NewTopic is one topic of a CreateTopics request.
 type NewTopic struct {
 	Name              string
-	Partitions        int32 // Default: num.partitions
-	ReplicationFactor int16 // Default: default.replication.factor
+	Partitions        int32 // UseDefault: num.partitions
+	ReplicationFactor int16 // UseDefault: default.replication.factor
 	// Assignment lists the replicas explicitly. Partitions and ReplicationFactor must then be
 	// UseDefault.
 	Assignment []Assignment
@@ -111,7 +111,7 @@ func (v View) replicasFor(t NewTopic, start uint64) ([][]metadata.BrokerID, erro
 // requestedMinISR returns the min.insync.replicas that a new topic asks for or inherits, or 0.
 func (v View) requestedMinISR(t NewTopic) int {
 	l := v.Layers()
-	l.Topic, _ = v.topicConfigs(t.Configs) // CreateTopic refuses bad settings, after a bad placement
+	l.Topic, _ = v.topicConfigs(t.Configs) // CreateTopic rejects bad settings after it has checked the assignment
 	return l.ConfiguredMinISR()
 }
 
@@ -210,7 +210,7 @@ func (v View) topicConfigs(values []ConfigValue) (map[string]string, error) {
 // ImportTopic describes a topic whose logs Apache Kafka has already written to this broker's disk.
 type ImportTopic struct {
 	Name       string
-	ID         uuid.UUID // if zero, Draw.ID is used
+	ID         uuid.UUID // if zero, RandomInputs.ID is used
 	Partitions int32     // the largest partition found, plus one
 	// LeaderEpoch is larger than every epoch in the logs, so that new batches can be distinguished.
 	LeaderEpoch metadata.LeaderEpoch

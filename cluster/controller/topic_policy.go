@@ -69,7 +69,8 @@ func (v View) AdmitTopic(t NewTopic) (NewTopic, error) {
 	return t, v.CheckPartitionLimit(t.Name, partitions)
 }
 
-// CheckFactorReduction checks a change of a partition's replication factor against the minimum.
+// CheckFactorReduction rejects a change that lowers a partition's replication factor to below the
+// minimum.
 func CheckFactorReduction(topic string, from, to, minimum int) error {
 	if to < min(from, minimum) {
 		return tooFewReplicas(topic, to, minimum)
@@ -116,7 +117,7 @@ func IsPurgedByStreams(topic string) bool {
 		(strings.Contains(name, "-subscription-registration") || strings.Contains(name, "-subscription-response"))
 }
 
-// TopicProtection reports whether a topic is protected.
+// TopicProtection reports whether a topic is protected from deletion.
 type TopicProtection func(topic string) bool
 
 // ProtectionOf returns the protection that the brokers' settings define.

@@ -6,25 +6,28 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// minRacks is how many racks, and how many voters, it takes to have a majority without any one.
+// minRacks is how many racks, and how many voters, are needed to keep a majority after the loss of
+// any one of them.
 const minRacks = 3
 
 // VoterCandidate is a broker that could be a voter of the metadata log.
 type VoterCandidate struct {
 	Broker metadata.BrokerID
 	Rack   string // the brokers without a rack count as one rack
-	// Unreliable marks a broker that cannot be relied on. It only fills a place that would stay empty.
+	// Unreliable marks a broker that is chosen only to fill a place that would otherwise stay
+	// empty.
 	Unreliable bool
 }
 
-// WantedVoters chooses the voters for a cluster of the given number of brokers. The founders, the
-// controller and doctor all ask it, so they cannot disagree.
+// WantedVoters chooses the voters for a cluster of the given number of brokers. Cluster bootstrap,
+// the controller and kctl doctor all use it, so they cannot disagree.
 //
-// The seats come in the order of preference, and are taken from the racks in turn. The first one
-// must be no reserve, and is always taken: a controller that names itself first never has to hand
-// over. There are metadata.VoterCount(brokers) voters, or three instead of five if only that outlives a
-// rack, or all seats if these are too few. A broker without a rack may stand in any, so it is left
-// out if the others are enough.
+// The candidates are given in order of preference, and are taken from the racks round-robin. The
+// first candidate must not be unreliable, and is always chosen, so a controller that lists itself
+// first never has to transfer its leadership. The result has metadata.VoterCount(brokers) voters,
+// or three instead of five if only that tolerates the loss of a rack, or all candidates if there
+// are too few. A broker without a rack could be in any rack, so it is omitted if there are enough
+// other brokers.
 func WantedVoters(candidates []VoterCandidate, brokers int) []VoterCandidate {
 	var located []VoterCandidate
 	racks := map[string]bool{}
@@ -52,8 +55,8 @@ func WantedVoters(candidates []VoterCandidate, brokers int) []VoterCandidate {
 	return usual
 }
 
-// takeRoundRobin returns at most n seats: the first of each rack, then the second of each, and so on.
-// The reserves come last.
+// takeRoundRobin returns at most n candidates: the first of each rack, then the second of each, and
+// so on. Unreliable candidates come last.
 func takeRoundRobin(candidates []VoterCandidate, n int) []VoterCandidate {
 	taken, turn := map[string]int{}, map[metadata.BrokerID]int{}
 	for _, s := range candidates {
@@ -69,8 +72,8 @@ func takeRoundRobin(candidates []VoterCandidate, n int) []VoterCandidate {
 	return candidates[:min(n, len(candidates))]
 }
 
-// ToleratesRackLoss reports whether a majority of the voters remains without any one rack, and without
-// the reserves.
+// ToleratesRackLoss reports whether a majority of the voters remains after the loss of any one rack
+// and of all unreliable voters.
 func ToleratesRackLoss(voters []VoterCandidate) bool {
 	inRack, most := map[string]int{}, 0
 	for _, s := range voters {

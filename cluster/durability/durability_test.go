@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// cluster has the brokers 1 to 3, and follows the tracker of broker 1.
+// cluster is a fake cluster of brokers 1 to 3, with the Tracker of broker 1.
 type cluster struct {
 	*testing.T
 	im      *metadata.Image

@@ -1,19 +1,20 @@
-// Package durability decides for which topics a broker may claim, after a power loss, that its logs
-// still have all committed records.
+// Package durability decides which of a broker's topics are known to still have all committed
+// records after a power loss.
 //
-// The broker's current karst.durability does not answer that. The records were committed under the
-// settings of the previous run, and the leader's setting decides whether a commit waits for the
-// followers' disks. Therefore each run follows one rule:
+// The broker's current karst.durability is not enough to decide that. The records were committed
+// under the settings of the previous run, and it is the leader's setting that determines whether a
+// commit waits for the followers' disks. Every run therefore follows these rules:
 //
 //   - A topic counts as synced while it uses fsync on this broker and on every broker that leads a
 //     partition (Tracker). A default that a leader has not reported counts as cache.
 //   - The broker stores the set of synced topics. It adds a topic only after it has synced the
 //     topic's logs, and removes a topic before it acts on the metadata that ends the guarantee.
-//   - After a power loss, it claims complete logs only for the stored set (Claim). That set is empty
-//     if the previous run stored nothing, as releases before 0.9.0 do.
+//   - After a power loss, the broker registers complete logs only for the stored set
+//     (RestrictRegistration). That set is empty if the previous run stored nothing, as releases
+//     before 0.9.0 do.
 //
-// A claim that is too small loses nothing. The broker leaves the ISR until it has caught up, and if
-// all in-sync replicas do so, the controller elects the longest of their logs.
+// It is safe to report too few complete logs. The broker leaves the ISR until it has caught up, and
+// if all in-sync replicas do so, the controller elects the replica with the longest log.
 package durability
 
 import (
@@ -25,7 +26,7 @@ import (
 
 // Topics is an immutable set of topic names. The zero value is the empty set.
 type Topics struct {
-	// Default says whether the set contains the topics that are not in Explicit.
+	// Default determines whether the set contains the topics that are not in Explicit.
 	Default  bool            `json:"default"`
 	Explicit map[string]bool `json:"explicit,omitempty"`
 }
@@ -62,8 +63,8 @@ func (s Topics) intersect(other Topics) Topics {
 	return both
 }
 
-// withSettingsOf returns s with the own karst.durability of the given topics, and whether that
-// differs from s.
+// withSettingsOf returns s updated with the topic-level karst.durability of the given topics, and
+// reports whether the result differs from s.
 func (s Topics) withSettingsOf(im *metadata.Image, topics []string) (_ Topics, changed bool) {
 	for _, topic := range topics {
 		value, explicit := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})["karst.durability"]
@@ -84,9 +85,10 @@ func (s Topics) withSettingsOf(im *metadata.Image, topics []string) (_ Topics, c
 	return s, changed
 }
 
-// RestrictRegistration limits a registration to what the broker can prove, given the topics that its previous run
-// stored as synced. It returns the strongest Proof and Fsync under which the controller trusts no
-// other topic, and whether all logs of the broker are known to be complete.
+// RestrictRegistration limits a broker's registration to the guarantees that it can back up, given
+// the topics that its previous run stored as synced. It sets the registration's Proof and Fsync to
+// the strongest values under which the controller trusts no other topic. It also reports whether
+// all logs of the broker are known to be complete.
 func RestrictRegistration(im *metadata.Image, c metadata.RegisterBroker, synced Topics) (_ metadata.RegisterBroker, complete bool) {
 	if c.Completeness != metadata.CompletenessSynced {
 		return c, c.Completeness == metadata.CompletenessFull

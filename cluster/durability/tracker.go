@@ -6,10 +6,10 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Tracker follows the set of synced topics during one run of a broker. It is immutable.
+// Tracker tracks the set of synced topics during one run of a broker. It is immutable.
 type Tracker struct {
-	// Synced has the topics whose records are now committed only when they are on the disks of all
-	// in-sync replicas.
+	// Synced holds the topics whose records are currently committed only when they are on the disks
+	// of all in-sync replicas.
 	Synced Topics
 
 	started      bool
@@ -47,7 +47,7 @@ func (t *Tracker) SyncedSince(topic string, index uint64) bool {
 	return t.alwaysSynced.Contains(topic) || index > t.lastAddedAt && t.Synced.Contains(topic)
 }
 
-// reconfiguredTopics returns the topics that were created, deleted or given other settings.
+// reconfiguredTopics returns the topics that were created, deleted or reconfigured.
 func reconfiguredTopics(delta metadata.Delta) (topics []string) {
 	for _, r := range delta.Configs {
 		if r.Type == metadata.ResourceTopic {

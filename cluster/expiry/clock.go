@@ -9,20 +9,23 @@ import (
 )
 
 const (
-	// CallTimeout is how long an answer may take and still tell the time.
+	// CallTimeout is the longest round trip for which the clock readings in a response are still
+	// used.
 	CallTimeout = 2 * time.Second
 	// ClockTolerance is how far two clocks may be apart and still confirm each other.
 	ClockTolerance = time.Minute
 
-	// A step of the wall clock by more than maxClockStep is believed after jumpTrustDelay.
+	// If the wall clock jumps by more than maxClockStep, the new time is trusted only after
+	// jumpTrustDelay.
 	maxClockStep, jumpTrustDelay = time.Hour, 24 * time.Hour
-	// A machine can boot with a wrong clock, which NTP soon corrects. So after a pause of more than
-	// longDowntime, the wall clock is believed after startupTrustDelay.
+	// A machine can boot with a wrong clock, which NTP soon corrects. So after more than
+	// longDowntime without running, the wall clock is trusted only after startupTrustDelay.
 	longDowntime, startupTrustDelay = 10 * time.Minute, 5 * time.Minute
 )
 
-// Now returns the time by which anything is deleted for its age. It is never ahead of the wall
-// clock, nor of most brokers' clocks. It can be years behind, and can go back.
+// Now returns the current time for all time-based deletion. It is never ahead of the local wall
+// clock, nor of the clocks of a majority of the brokers. It can be years behind, and it is not
+// monotonic.
 func (s *State) Now(now ClockReading) time.Time {
 	if !s.ready {
 		return time.Unix(0, 0)
@@ -34,15 +37,16 @@ func (s *State) Now(now ClockReading) time.Time {
 	return earlier(now.Wall, most)
 }
 
-// Cutoff returns the time before which a Timestamp is older than term, without the time in which the
-// cluster did not run.
+// Cutoff returns the time before which a stored Timestamp is older than lifetime, not counting the
+// cluster's downtime.
 func (s *State) Cutoff(lifetime time.Duration, now ClockReading) time.Time {
 	return s.running.before(s.Now(now), lifetime)
 }
 
-// Timestamp returns the time to store with whatever expires later. That is the wall clock, unless most
-// brokers show it to be far off. A step forward counts until the others have been asked, because
-// all clocks may have made it, and a late stamp deletes nothing.
+// Timestamp returns the time to store with anything that expires later. That is the wall clock,
+// unless a majority of the brokers shows it to be far off. A forward jump is used until the other
+// brokers have been asked, because all clocks may have jumped, and a timestamp that is too late
+// deletes nothing early.
 func (s *State) Timestamp(now ClockReading) time.Time {
 	most := s.majorityTime(now.Wall, now, func(x clockSample) time.Time { return x.wall })
 	switch ahead := now.Wall.Sub(most); {
@@ -58,14 +62,15 @@ func (s *State) Timestamp(now ClockReading) time.Time {
 	return now.Wall
 }
 
-// UnconfirmedJump returns the leap of the wall clock that this broker does not believe yet, or 0. atStart says
-// that the leap lies between its last run and this one.
+// UnconfirmedJump returns the jump of the wall clock that this broker does not trust yet, or 0.
+// atStart indicates that the jump lies between the broker's previous run and this one.
 func (s *State) UnconfirmedJump(now ClockReading) (jump time.Duration, atStart bool) {
 	return now.Wall.Sub(s.steady.read(now)), !s.steady.waitEnds(now).IsZero()
 }
 
-// Skews returns how far each broker's clock was at least ahead of the median when it last
-// answered. sure says that most clocks are near that median, so that the others are the wrong ones.
+// Skews returns a lower bound for how far each broker's clock was ahead of the median (or behind
+// it, if negative) at its last response. sure indicates that most clocks are close to that median,
+// so that the remaining ones are wrong.
 func (s *State) Skews() (off map[metadata.BrokerID]time.Duration, sure bool) {
 	clocks := map[metadata.BrokerID]clockSample{s.self: {}}
 	maps.Copy(clocks, s.samples)
@@ -81,20 +86,20 @@ func (s *State) Skews() (off map[metadata.BrokerID]time.Duration, sure bool) {
 	return off, 2*near > len(clocks)
 }
 
-// MaxSkew is how far a clock may be off without being named.
+// MaxSkew is how far a clock may be off without being reported.
 const MaxSkew = 5 * time.Second
 
 func (s *State) majoritySteadyTime(now ClockReading) time.Time {
 	return s.majorityTime(s.steady.read(now), now, func(x clockSample) time.Time {
-		if now.Uptime.Sub(x.at) > startupTrustDelay { // a broker that is down cannot end its doubt
+		if now.Uptime.Sub(x.at) > startupTrustDelay { // a broker that is down can never confirm its clock jump
 			return x.wall
 		}
 		return x.steady
 	})
 }
 
-// majorityTime returns the latest time that most brokers' clocks have reached. The clock of a broker that
-// has stopped answering runs on from its last answer.
+// majorityTime returns the latest time that the clocks of a majority of the brokers have reached.
+// The clock of a broker that has stopped responding is extrapolated from its last response.
 func (s *State) majorityTime(own time.Time, now ClockReading, clock func(clockSample) time.Time) time.Time {
 	times, brokers := append(make([]time.Time, 0, 16), own), 1
 	for id, p := range s.cluster.Peers {
@@ -110,10 +115,11 @@ func (s *State) majorityTime(own time.Time, now ClockReading, clock func(clockSa
 	return times[max(0, len(times)-1-brokers/2)]
 }
 
-// clockSample is what another broker's clocks showed, at the latest at this machine's uptime at.
+// clockSample holds another broker's clock readings, which were taken no later than the local
+// uptime at.
 type clockSample struct {
 	wall, steady, at time.Time
-	least, most      time.Duration // the bounds of how far its wall clock was ahead of this one
+	least, most      time.Duration // bounds of how far its wall clock was ahead of the local one
 }
 
 func newClockSample(m Message, sent, now ClockReading) clockSample {
@@ -125,16 +131,18 @@ func (x clockSample) compare(o clockSample) int {
 	return slices.Compare([]time.Duration{x.least, x.most}, []time.Duration{o.least, o.most})
 }
 
-// steadyClock follows the wall clock, but goes by the uptime for a while after the wall clock has
-// leapt. It protects a lone broker, and a cluster whose machines all get the same wrong time.
+// steadyClock follows the wall clock, but after a jump of the wall clock it advances with the
+// uptime for a while. It protects a standalone broker, and a cluster whose machines all receive the
+// same wrong time.
 type steadyClock struct {
-	trusted ClockReading  // the last reading that was believed
-	limit   time.Duration // a larger leap from it is in doubt
-	until   time.Time     // the uptime at which the doubt ends; zero without one
+	trusted ClockReading  // the last trusted reading
+	limit   time.Duration // a larger jump from that reading is not trusted immediately
+	until   time.Time     // the uptime at which the jump becomes trusted; zero without a jump
 }
 
-// newSteadyClock continues the clock of the last run. Each pause has one wait, or a broker that
-// only ever runs for a few minutes would never delete.
+// newSteadyClock continues the clock of the previous run. The delay after a downtime applies only
+// once and is not extended by restarts. Otherwise, a broker that only ever runs for a few minutes
+// would never delete anything.
 func newSteadyClock(last Message, now ClockReading) steadyClock {
 	if last.Steady.IsZero() {
 		return steadyClock{trusted: now, limit: maxClockStep}
@@ -142,7 +150,7 @@ func newSteadyClock(last Message, now ClockReading) steadyClock {
 	trusted, wait := last.Steady, startupTrustDelay
 	switch {
 	case last.WaitEnds.IsZero():
-	case now.Wall.Sub(last.Wall) > longDowntime: // that wait has ended during another pause
+	case now.Wall.Sub(last.Wall) > longDowntime: // the previous delay has ended during another downtime
 		trusted = last.Wall
 	default:
 		wait = min(wait, last.WaitEnds.Sub(now.Wall))
@@ -150,7 +158,8 @@ func newSteadyClock(last Message, now ClockReading) steadyClock {
 	return steadyClock{trusted: ClockReading{trusted, now.Uptime}, limit: longDowntime, until: now.Uptime.Add(wait)}
 }
 
-// waitEnds returns the wall time at which the wait after a pause ends, or zero if there is none.
+// waitEnds returns the wall time at which the delay after a downtime ends, or zero if there is
+// none.
 func (c *steadyClock) waitEnds(now ClockReading) time.Time {
 	if !c.read(now).Before(now.Wall) || c.limit != longDowntime {
 		return time.Time{}
@@ -172,7 +181,7 @@ func (c *steadyClock) read(now ClockReading) time.Time {
 	return earlier(now.Wall, expected)
 }
 
-// confirm ends a doubt if another broker believes the same time.
+// confirm trusts an unconfirmed jump early if another broker trusts the same time.
 func (c *steadyClock) confirm(other time.Time, now ClockReading) {
 	if now.Wall.Sub(other).Abs() <= ClockTolerance && c.read(now).Before(now.Wall) {
 		c.until = now.Uptime

@@ -80,7 +80,7 @@ func TestStartupAfterLongDowntimeDelaysExpiry(t *testing.T) {
 			}
 			r.stop(r.brokers...)
 			setAll(skew)
-			for range 2 { // a restart neither ends nor renews the wait
+			for range 2 { // a restart neither ends nor extends the delay
 				r.start(r.brokers...)
 				r.pass(2 * time.Minute)
 				r.wantNow(r.brokers[0], 0)
@@ -93,7 +93,7 @@ func TestStartupAfterLongDowntimeDelaysExpiry(t *testing.T) {
 			r.wantNow(r.brokers[0], 0)
 			stamp := r.now
 			r.pass(time.Hour)
-			r.wantExpired(stamp, 50*time.Minute, true) // the false pause is forgotten
+			r.wantExpired(stamp, 50*time.Minute, true) // the false downtime is discarded
 		}
 	}
 }
@@ -113,7 +113,7 @@ func TestExpiryIsDelayedOncePerDowntime(t *testing.T) {
 	runAfter(day, 0, -day) // the first day counts by now
 	runAfter(startupTrustDelay, 0, 0)
 	runAfter(0, year, 0)
-	runAfter(time.Hour, 0, -time.Hour) // the wrong time is forgotten
+	runAfter(time.Hour, 0, -time.Hour) // the wrong time is discarded
 }
 
 func TestClockJumpIsTrustedAfterADayAndSuspendImmediately(t *testing.T) {
@@ -152,7 +152,7 @@ func TestDowntimeDoesNotCountTowardsExpiry(t *testing.T) {
 				r.start(r.brokers[:c.stopped]...)
 			}
 			r.pass(45 * time.Minute)
-			if c.brokers > 1 { // a new disk learns the pauses
+			if c.brokers > 1 { // a broker with a new disk receives the downtimes
 				r.brokers[0].stored = Message{}
 				r.start(r.brokers[0])
 				r.round()

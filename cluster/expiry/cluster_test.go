@@ -13,13 +13,13 @@ const day, year = 24 * time.Hour, 365 * 24 * time.Hour
 
 type settings = map[string]string
 
-// testCluster is a cluster in which every broker votes.
+// testCluster is a simulated cluster in which every broker is a voter.
 type testCluster struct {
 	*testing.T
-	now     time.Time // the right time, and every machine's uptime
+	now     time.Time // the true time, and every machine's uptime
 	im      *metadata.Image
 	brokers []*broker
-	sent    int // the number of reports in all calls and answers
+	sent    int // the number of reports in all requests and responses
 }
 
 type broker struct {
@@ -127,7 +127,7 @@ func (r *testCluster) pass(d time.Duration) {
 	}
 }
 
-// wantNow demands that a broker deletes by a time that is this far from the right one.
+// wantNow checks that a broker's State.Now differs from the true time by off.
 func (r *testCluster) wantNow(b *broker, off time.Duration) {
 	r.Helper()
 	if got := b.Now(r.read(b)).Sub(r.now); got != off {

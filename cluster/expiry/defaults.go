@@ -11,19 +11,19 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Defaults are the static settings that the other brokers have reported. A value never changes once
-// it is made. The zero value is that of a lone broker.
+// Defaults holds the static settings that the other brokers have reported. It is immutable. The
+// zero value is that of a standalone broker.
 type Defaults struct {
 	Static       map[metadata.BrokerID]map[string]string
 	Incarnations map[metadata.BrokerID]uuid.UUID // the incarnations that reported Static
-	// Incomplete says that some may be missing, so that retention and compaction must wait.
+	// Incomplete indicates that some reports may be missing, so retention and compaction must wait.
 	Incomplete bool
 }
 
-// DefaultsSource returns the present Defaults. A nil DefaultsSource is that of a lone broker.
+// DefaultsSource returns the current Defaults. It is nil on a standalone broker.
 type DefaultsSource func() Defaults
 
-// Get calls s.
+// Get calls s, or returns the zero Defaults if s is nil.
 func (s DefaultsSource) Get() Defaults {
 	if s == nil {
 		return Defaults{}
@@ -49,8 +49,8 @@ func (d Defaults) Equal(o Defaults) bool {
 	return d.Incomplete == o.Incomplete && maps.EqualFunc(d.Static, o.Static, maps.Equal)
 }
 
-// Layers returns the settings that a resource inherits on the broker self, whose own are static.
-// DefaultMinISR is that of a topic with the default replication factor.
+// Layers returns the settings that a resource inherits on the broker self, whose own static
+// settings are in static. DefaultMinISR is that of a topic with the default replication factor.
 func (d Defaults) Layers(im *metadata.Image, self metadata.BrokerID, static map[string]string) config.Layers {
 	l := config.Layers{
 		Broker: dynamicOf(im, self), ClusterDefault: im.Configs(metadata.Resource{Type: metadata.ResourceBroker}),
@@ -79,20 +79,22 @@ func dynamicOf(im *metadata.Image, id metadata.BrokerID) map[string]string {
 type Difference struct {
 	config.ComparedDefault
 	Values    map[metadata.BrokerID]string
-	Dynamic   []metadata.BrokerID // the brokers for which it is set at run time
-	Explicit  []metadata.BrokerID // the brokers that do not merely have the built-in value
-	Effective string              // only if it Deletes
-	// UnchangedFor is how long no broker's value has changed. It stays short during a rolling change.
+	Dynamic   []metadata.BrokerID // the brokers on which it is set dynamically
+	Explicit  []metadata.BrokerID // the brokers that do not use the built-in value
+	Effective string              // the value in effect; only for settings that control deletion
+	// UnchangedFor is how long no broker's value has changed. It stays short during a rolling
+	// restart.
 	UnchangedFor time.Duration
 }
 
-// seenDifference is a Difference as it was first seen.
+// seenDifference holds the values of a Difference, and when they were first seen.
 type seenDifference struct {
 	values map[metadata.BrokerID]string
 	since  time.Time
 }
 
-// Differences compares the brokers' defaults. Call it regularly, since it also notes their age.
+// Differences compares the brokers' defaults. Call it regularly, because it also tracks how long
+// each difference has existed.
 func (s *State) Differences(im *metadata.Image, now ClockReading) (found []Difference) {
 	if len(s.reports.byID) == 1 || !s.ready {
 		return nil
@@ -130,8 +132,8 @@ func (s *State) Differences(im *metadata.Image, now ClockReading) (found []Diffe
 	return found
 }
 
-// WrongClocks returns the skew of each broker by whose clock some topic would refuse a record with
-// the right time.
+// WrongClocks returns the skew of each broker whose clock is so far off that some topic would
+// reject a record with a correct timestamp.
 func (s *State) WrongClocks(im *metadata.Image) map[metadata.BrokerID]time.Duration {
 	off, sure := s.Skews()
 	maps.DeleteFunc(off, func(id metadata.BrokerID, skew time.Duration) bool {

@@ -5,30 +5,31 @@ import (
 	"time"
 )
 
-// Downtime is a time in which no client could renew anything: the cluster was off, had no controller,
-// or its clock leapt over it. The last case also protects what was stamped while the clock was
-// behind, because those stamps lie just before the leap.
+// Downtime is a period in which no client could renew its group or id: the cluster was stopped, it
+// had no controller, or its clock jumped over the period. The last case also protects timestamps
+// that were stored while the clock was behind, because they lie just before the jump.
 type Downtime struct{ From, To time.Time }
 
 const (
-	// minDowntime is the shortest pause that is recorded. After a crash, a broker knows only to about a
-	// minute when it last ran.
+	// minDowntime is the shortest downtime that is recorded. After a crash, a broker knows only to
+	// within about a minute when it last ran.
 	minDowntime = 2 * time.Minute
-	// maxDowntimes bounds the list. Beyond it the two oldest become one, which makes nothing older.
+	// maxDowntimes bounds the list. Beyond it, the two oldest downtimes are merged, which can only
+	// delay expiry.
 	maxDowntimes = 256
 )
 
-// runningTime records the cluster's pauses.
+// runningTime tracks when the cluster was running and when it was down.
 type runningTime struct {
 	lastRunning  time.Time  // when the cluster was last known to run; zero in a new cluster
-	downtimes    []Downtime // sorted, and apart from each other
-	outOfContact bool       // this broker cannot tell whether the cluster has run since ran
-	// expectsJump is set if the clock has gone back or was in doubt. Otherwise, small steps of the
-	// clock count as running time.
+	downtimes    []Downtime // sorted and disjoint
+	outOfContact bool       // this broker does not know whether the cluster has run since lastRunning
+	// expectsJump is set if the clock has moved backwards or had an unconfirmed jump. Otherwise,
+	// small steps of the clock count as running time.
 	expectsJump bool
 }
 
-// merge adds what another broker knows.
+// merge adds the running time and downtimes that another broker has reported.
 func (r *runningTime) merge(ran time.Time, downtimes []Downtime) {
 	if r.outOfContact {
 		r.lastRunning = later(r.lastRunning, ran)
@@ -55,7 +56,7 @@ func (r *runningTime) add(more ...Downtime) {
 	}
 }
 
-// advance notes that the cluster runs now.
+// advance records that the cluster is running now.
 func (r *runningTime) advance(now time.Time, unconfirmed bool) {
 	switch step := now.Sub(r.lastRunning); {
 	case r.lastRunning.IsZero():
@@ -66,8 +67,9 @@ func (r *runningTime) advance(now time.Time, unconfirmed bool) {
 		r.expectsJump = true
 	}
 	r.lastRunning, r.outOfContact, r.expectsJump = now, false, r.expectsJump || unconfirmed
-	// A pause that reaches into the future comes from a clock that was ahead. If instead the clock is
-	// behind now, its correction covers all that is dropped here.
+	// A downtime that extends into the future was recorded by a clock that was ahead, so truncate
+	// it. If instead the clock is behind now, the downtime that is recorded at its correction
+	// covers everything that is dropped here.
 	for n := len(r.downtimes); n > 0 && r.isFuture(r.downtimes[n-1]); n-- {
 		r.downtimes[n-1].To, r.expectsJump = now, true
 		if !r.downtimes[n-1].From.Before(now) {
@@ -76,7 +78,7 @@ func (r *runningTime) advance(now time.Time, unconfirmed bool) {
 	}
 }
 
-// before returns the time since which the cluster has run for term.
+// before returns the time since which the cluster has been running for a total of lifetime.
 func (r *runningTime) before(now time.Time, lifetime time.Duration) time.Time {
 	at := earlier(now, later(r.lastRunning, time.Unix(0, 0)))
 	for _, p := range slices.Backward(r.downtimes) {

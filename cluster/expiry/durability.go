@@ -9,9 +9,9 @@ import (
 
 const (
 	durability = "karst.durability"
-	// fsyncBuiltIn is a key of SettingsReport.Static, but no setting. It says that the broker's built-in
-	// karst.durability is fsync. Brokers before 0.9.0, whose built-in value is cache, relay the key
-	// but do not report it themselves.
+	// fsyncBuiltIn is a key of SettingsReport.Static that is not a setting. It indicates that the
+	// broker's built-in karst.durability is fsync. Brokers before 0.9.0, whose built-in value is
+	// cache, relay the key but do not report it themselves.
 	fsyncBuiltIn = "built-in fsync"
 )
 
@@ -25,8 +25,9 @@ func withBuiltIn(reported map[string]string) map[string]string {
 	return static
 }
 
-// UsesFsync reports whether the default karst.durability of the broker id is known to be fsync. The
-// report of an earlier run of that broker does not count. static holds the settings of self.
+// UsesFsync reports whether the default karst.durability of the broker id is known to be fsync. A
+// report from an earlier incarnation of that broker does not count. static holds the settings of
+// self.
 func (d Defaults) UsesFsync(im *metadata.Image, id, self metadata.BrokerID, static map[string]string) bool {
 	if id != self {
 		static = nil

@@ -15,9 +15,9 @@ import (
 // brokers. Instead, each message carries a Hash of the sender's reports, and omits the reports that
 // the receiver has according to its latest Hash.
 //
-// Sending a report is no proof that the receiver has it, because Merge discards a report that does
-// not match the receiver's metadata. A report is therefore resent until the receiver's own hash
-// includes it. A missing or unrecognized hash causes all reports to be sent.
+// Sending a report does not guarantee that the receiver has it, because Merge discards a report
+// that does not match the receiver's metadata. A report is therefore resent until the receiver's
+// own hash includes it. A missing or unrecognized hash causes all reports to be sent.
 
 // Hash identifies a set of reports by their broker ids and incarnations. That is sufficient, because
 // a broker's static settings do not change while it runs. Zero means that the set is unknown.
@@ -64,7 +64,7 @@ func hashOf(id metadata.BrokerID, r SettingsReport) Hash {
 	return Hash(binary.BigEndian.Uint64(sum[:]))
 }
 
-// missingFrom returns the reports that a broker whose set has the hash h may lack.
+// missingFrom returns the reports that a broker whose set has the hash h may be missing.
 func (rs *reportSet) missingFrom(h Hash) map[metadata.BrokerID]SettingsReport {
 	if h != 0 && h == rs.hash {
 		return nil
@@ -82,8 +82,9 @@ func (rs *reportSet) missingFrom(h Hash) map[metadata.BrokerID]SettingsReport {
 	return missing
 }
 
-// supportedLevel is a key of SettingsReport.Static, but no setting. Reports are stored, so a broker's level
-// is still known while it is down. A broker of 0.8.0 relays the key, and would drop a new field.
+// supportedLevel is a key of SettingsReport.Static that is not a setting. Reports are stored, so a
+// broker's cluster level is still known while it is down. A broker of 0.8.0 relays the key, but
+// would drop a new field.
 const supportedLevel = "supported level"
 
 // ownReport returns the report of a broker with the given static settings.
@@ -94,8 +95,8 @@ func ownReport(self metadata.Member, static map[string]string) SettingsReport {
 	return r
 }
 
-// LevelOf returns the highest cluster level that a run of another broker has reported, or
-// metadata.UnknownLevel.
+// LevelOf returns the highest cluster level that the given incarnation of another broker has
+// reported, or metadata.UnknownLevel.
 func (d Defaults) LevelOf(m metadata.Member) metadata.Level {
 	level, err := strconv.ParseInt(d.Static[m.Broker][supportedLevel], 10, 32)
 	if err != nil || d.Incarnations[m.Broker] != m.Incarnation {

@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// newConvergedCluster returns a cluster in which every broker knows that the others have all reports.
+// newConvergedCluster returns a cluster in which every broker knows that the others have all
+// reports.
 func newConvergedCluster(t *testing.T, statics ...settings) *testCluster {
 	r := newTestCluster(t, statics...)
 	r.round()

@@ -1,13 +1,60 @@
-// Package expiry keeps one broker's file or clock from deleting what the other brokers would keep.
+// Package expiry determines the settings and the time by which a broker deletes old data, so that a
+// wrong configuration file or clock on one broker cannot delete data that the other brokers would
+// retain.
 //
-// Every few seconds, each broker exchanges a Message with each other one. From those it learns:
+// Every two seconds, each broker exchanges a Message with every other broker, and updates its State
+// from it. The last message is stored locally for the next startup; none of this is in the metadata
+// log. The package does no I/O: a service in the node sends and stores the messages. A starting
+// broker deletes nothing until it has the clocks of a majority of the voters and the current
+// defaults of every live broker (State.Ready).
 //
-//   - Their defaults. config.Layers puts the longest life among them in force. The brokers store
-//     these reports and pass them on, so a broker that is down still counts, also for a new one.
-//   - Their clocks. Whatever is deleted for its age goes by State.Now.
-//   - When the cluster did not run. That time does not count against an idle group or id.
+// # Default settings
 //
-// None of this is in the metadata log.
+// Each broker reports its static defaults for retention, compaction, backups, and the expiration of
+// group offsets, producer ids and transactional ids. If they differ, config.Layers selects the
+// value that retains the most data. If the default cleanup policies differ, no records are removed
+// from topics without their own cleanup.policy. Topic-level and cluster-wide settings are in the
+// metadata log, and take effect immediately.
+//
+// Brokers store and relay each other's reports, so the last known settings of a broker that is down
+// still count, even on a new broker, until it returns or is removed. A shorter default therefore
+// takes effect only after every broker has restarted with it.
+//
+// State.Differences supplies the finding settings-differ. It also covers defaults that each broker
+// applies on its own, such as min.insync.replicas and karst.durability. It tracks how long no value
+// has changed, so that a rolling restart raises no alert: the finding becomes a warning only after
+// 30 minutes.
+//
+// # Clocks
+//
+// All time-based deletion uses State.Now, which is the latest time that both the local clock and
+// the clocks of a majority of the brokers have reached. A clock that is off by more than MaxSkew is
+// reported as the finding clock-skew. If the local clock is off by more than ClockTolerance,
+// State.Timestamp returns the majority's time, which the broker then uses to assign and validate
+// record timestamps.
+//
+// A majority cannot protect a standalone broker, or a cluster whose clocks are all wrong in the
+// same way. So each broker also delays its trust in its own clock (steadyClock):
+//
+//   - After more than ten minutes of downtime, data that expired in the meantime is retained for
+//     another five minutes, in which NTP can correct a clock that was wrong at boot. A restart does
+//     not extend this delay.
+//   - A jump of more than one hour is ignored for one day. Time in which the machine was suspended
+//     is not a jump if the uptime includes it.
+//
+// Either delay ends early if another broker already trusts the same time.
+//
+// # Downtime
+//
+// Clients cannot renew anything while the cluster is stopped or has no controller. The brokers
+// record and exchange these periods, and State.Cutoff does not count them towards the expiration of
+// idle groups and ids.
+//
+// # Loss of contact with the controller
+//
+// One related rule is implemented by the partition leader, not here. A leader suspends retention
+// while it has no contact with the controller, because the retention might have been increased in
+// the meantime. It resumes if its disk is so full that it is about to reject writes.
 package expiry
 
 import (
@@ -19,27 +66,29 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// ClockReading is this machine's two clocks at one moment. Uptime is monotonic, and also runs while the
-// machine is suspended.
+// ClockReading holds this machine's two clocks at one moment. Uptime is monotonic, and also
+// advances while the machine is suspended.
 type ClockReading struct{ Wall, Uptime time.Time }
 
-// SettingsReport holds the static settings of one run of a broker, as far as they are compared.
+// SettingsReport holds those static settings of one broker incarnation that the brokers compare.
 type SettingsReport struct {
 	Incarnation uuid.UUID
 	Static      map[string]string
 }
 
-// Message is what a broker tells the others. It also stores its last one, for its next start.
+// Message is what brokers send each other, as both request and response. Each broker also stores
+// its last one as JSON for its next startup, so the field names are part of the stored format.
 type Message struct {
-	// Reports are the sender's own report and all that it has received. Call and HandleRequest omit those
-	// that the receiver already has.
+	// Reports are the sender's own report and all that it has received. RequestFor and
+	// HandleRequest omit those that the receiver already has.
 	Reports map[metadata.BrokerID]SettingsReport
 	Hash    Hash `json:"-"` // of all the sender's reports; it is sent, but not stored
 	Wall    time.Time
-	Steady  time.Time // its wall clock without the leaps that it does not believe yet
-	Ran     time.Time // when it last knew the cluster to run
+	Steady  time.Time // the sender's wall clock without the jumps that it does not trust yet
+	Ran     time.Time // when the sender last knew that the cluster was running
 	Pauses  []Downtime
-	// WaitEnds is when it will believe its wall clock after a pause. It is stored, but not sent.
+	// WaitEnds is when the broker will trust its wall clock after a downtime. It is stored, but not
+	// sent.
 	WaitEnds time.Time
 }
 
@@ -49,27 +98,29 @@ type Peer struct {
 	Fenced, Voter bool
 }
 
-// Cluster is what a State needs to know of the metadata.
+// Cluster is the part of the cluster metadata that a State needs.
 type Cluster struct {
 	Peers         map[metadata.BrokerID]Peer
 	IsVoter       bool
 	HasController bool
 }
 
-// State is one broker's knowledge. It is not safe for concurrent use.
+// State is what one broker knows about the defaults, clocks and downtime of its cluster. It is not
+// safe for concurrent use.
 type State struct {
 	self        metadata.BrokerID
 	cluster     Cluster
 	ready       bool
 	reports     reportSet
-	hashes      map[metadata.BrokerID]Hash // from each peer's last answer since it last registered
+	hashes      map[metadata.BrokerID]Hash // from each peer's last response since it last registered
 	steady      steadyClock
 	samples     map[metadata.BrokerID]clockSample
 	running     runningTime
-	differences map[string]seenDifference // by the name of the setting
+	differences map[string]seenDifference // by setting name
 }
 
-// New returns the state of a broker that starts. last is the Message that it has stored, or zero.
+// New returns the state of a starting broker. last is the Message that the broker has stored, or
+// zero.
 func New(self metadata.Member, static map[string]string, last Message, now ClockReading) *State {
 	s := &State{
 		self: self.Broker, reports: reportSet{byID: map[metadata.BrokerID]SettingsReport{}},
@@ -84,7 +135,8 @@ func New(self metadata.Member, static map[string]string, last Message, now Clock
 	return s
 }
 
-// UpdateMembers follows the cluster's members. Call it before EndRound, and whenever the brokers have changed.
+// UpdateMembers sets the cluster's members. Call it before EndRound, and whenever the brokers have
+// changed.
 func (s *State) UpdateMembers(c Cluster) {
 	maps.DeleteFunc(s.hashes, func(id metadata.BrokerID, _ Hash) bool {
 		return c.Peers[id].Incarnation != s.cluster.Peers[id].Incarnation
@@ -105,15 +157,15 @@ func (s *State) isPeer(id metadata.BrokerID) bool {
 	return member
 }
 
-// StoredMessage returns the message to store for the next start. It has all reports.
+// StoredMessage returns the message to store for the next startup. It contains all reports.
 func (s *State) StoredMessage(now ClockReading) Message { return s.messageFor(0, now) }
 
-// RequestFor returns the message to send to a peer.
+// RequestFor returns the request to send to a peer.
 func (s *State) RequestFor(to metadata.BrokerID, now ClockReading) Message {
 	return s.messageFor(s.hashes[to], now)
 }
 
-// HandleRequest processes another broker's call, and returns the response.
+// HandleRequest processes another broker's request, and returns the response.
 func (s *State) HandleRequest(call Message, now ClockReading) Message {
 	s.Merge(call)
 	return s.messageFor(call.Hash, now)
@@ -130,7 +182,8 @@ func (s *State) messageFor(receiver Hash, now ClockReading) Message {
 // Hash returns the hash of this broker's reports.
 func (s *State) Hash() Hash { return s.reports.hash }
 
-// Merge takes in another broker's call. Its clock is left out, since the call may have waited long.
+// Merge adds the reports and downtimes from another broker's message. It ignores the clock
+// readings, because a request may have been delayed for an unknown time.
 func (s *State) Merge(m Message) {
 	for _, id := range slices.Sorted(maps.Keys(m.Reports)) {
 		r := m.Reports[id]
@@ -142,7 +195,7 @@ func (s *State) Merge(m Message) {
 	s.updateReady()
 }
 
-// HandleResponse takes in the answer to a call that this broker has sent at the time sent.
+// HandleResponse processes the response to a request that this broker sent at the time sent.
 func (s *State) HandleResponse(from metadata.BrokerID, m Message, sent, now ClockReading) {
 	if s.isPeer(from) && now.Uptime.Sub(sent.Uptime) <= CallTimeout {
 		s.samples[from] = newClockSample(m, sent, now)
@@ -152,20 +205,21 @@ func (s *State) HandleResponse(from metadata.BrokerID, m Message, sent, now Cloc
 	s.Merge(m)
 }
 
-// EndRound ends a round of calls. Only then can a broker that was away tell whether the others were too.
+// EndRound ends a round of requests to all peers. Only then does a broker that was down or out of
+// contact know whether the rest of the cluster was running meanwhile.
 func (s *State) EndRound(now ClockReading) {
 	if s.ready && s.cluster.HasController {
 		s.running.advance(s.majoritySteadyTime(now), s.steady.hasUnconfirmedJump())
 	}
 }
 
-// updateReady ends the wait of a starting broker. It has then heard the clocks of most voters, which
-// must be running, and knows the present defaults of every live broker.
+// updateReady marks a starting broker as ready once it has the clocks of a majority of the voters,
+// which any working cluster can supply, and the current defaults of every live broker.
 func (s *State) updateReady() {
 	if s.ready {
 		return
 	}
-	lead := 0 // the voters that are accounted for, less the others
+	lead := 0 // voters whose clocks are known, minus the other voters
 	if s.cluster.IsVoter {
 		lead++
 	}
@@ -183,5 +237,6 @@ func (s *State) updateReady() {
 	s.ready = lead > 0
 }
 
-// Ready reports whether this broker has heard enough since its start to delete by itself.
+// Ready reports whether this broker has received enough from the others since its startup to delete
+// expired data.
 func (s *State) Ready() bool { return s.ready }

@@ -13,21 +13,21 @@ import (
 )
 
 // Two clusters that meet in gossip were usually meant to be one, and clients that are given the
-// addresses of both split their records between them. Gossip refuses the other cluster, and
-// remembers the encounter for the health checks. The dialling broker remembers the address that it
-// dialled, and the dialled broker remembers the member that it refused.
+// addresses of both split their records between them. Gossip rejects the other cluster, and records
+// the contact for the health checks. The dialling broker records the address that it dialled, and
+// the dialled broker records the member that it rejected.
 
 const (
 	// maxForeignClusters bounds how many other clusters, and addresses of theirs, are remembered.
 	maxForeignClusters = 64
-	// rejectionTTL is how long a refused member of another cluster is reported. If it is still
-	// there, it dials again within ten seconds.
+	// rejectionTTL is how long a rejected member of another cluster is reported. If that member is
+	// still running, it dials again within ten seconds.
 	rejectionTTL = 30 * time.Second
 )
 
-// dialMissing dials each address, and records those at which another cluster answers. It also dials
-// the addresses that it recorded last time, so that they stay reported after this broker has met
-// its own cluster. It returns a *ForeignClusterError if another cluster answered.
+// dialMissing dials each address, and records those at which another cluster responds. It also
+// dials the addresses that it recorded last time, so that they are still reported after this broker
+// has found its own cluster. It returns a *ForeignClusterError if another cluster responded.
 func (g *Gossip) dialMissing(ctx context.Context, addrs []string) error {
 	addrs = slices.AppendSeq(slices.Clone(addrs), maps.Keys(g.ForeignClusters()))
 	slices.Sort(addrs)
@@ -37,8 +37,9 @@ func (g *Gossip) dialMissing(ctx context.Context, addrs []string) error {
 	return cmp.Or(errs...)
 }
 
-// Redial dials the members behind an address that are not alive already. It fails only if another
-// cluster answers, which ForeignClusters then reports until that is no longer so.
+// Redial dials the members behind an address that are not already known to be alive. It fails only
+// if another cluster responds. ForeignClusters then reports that cluster for as long as it responds
+// there.
 func (g *Gossip) Redial(ctx context.Context, addr string) error {
 	_, errs := g.join(ctx, addr, g.Members())
 	err := errors.Join(errs...)
@@ -55,16 +56,16 @@ func (g *Gossip) Redial(ctx context.Context, addr string) error {
 	return nil
 }
 
-// ForeignClusters returns the ids of the other clusters that answered when this broker last dialled its
-// missing peers, by address.
+// ForeignClusters returns the ids of the other clusters that responded when this broker last
+// dialled its missing peers, by address.
 func (g *Gossip) ForeignClusters() map[string]uuid.UUID {
 	g.foreignClusters.Lock()
 	defer g.foreignClusters.Unlock()
 	return maps.Clone(g.foreignClusters.at)
 }
 
-// RejectedClusters returns the ids of other clusters that have recently dialled this broker and were
-// refused, by the gossip address of their member. It leaves out the clusters that ForeignClusters
+// RejectedClusters returns the ids of other clusters that have recently dialled this broker and
+// were rejected, by the gossip address of their member. It omits the clusters that ForeignClusters
 // returns.
 func (g *Gossip) RejectedClusters(now time.Time) map[string]uuid.UUID {
 	dialled := slices.Collect(maps.Values(g.ForeignClusters()))
@@ -79,7 +80,7 @@ func (g *Gossip) RejectedClusters(now time.Time) map[string]uuid.UUID {
 	return found
 }
 
-// foreignRejection is the last refusal of a member of another cluster.
+// foreignRejection records the last time that a member of another cluster was rejected.
 type foreignRejection struct {
 	cluster uuid.UUID
 	at      time.Time

@@ -20,7 +20,8 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// A probe that is under way when memberlist is shut down ends by itself, at its timeout; there is nothing to wait for.
+// A probe that is in flight when memberlist shuts down ends only at its timeout, and there is no
+// way to wait for it.
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
@@ -63,7 +64,7 @@ func start(t *testing.T, o Options) *running {
 	return startWith(t, o, func(*Gossip) {})
 }
 
-// startWith starts a member that is prepared before.
+// startWith calls prepare on a new member, and then starts it.
 func startWith(t *testing.T, o Options, prepare func(*Gossip)) *running {
 	t.Helper()
 	if o.BindAddr == "" {
@@ -123,7 +124,7 @@ func TestMembersDiscoverEachOtherAndReceiveUpdates(t *testing.T) {
 	}
 }
 
-// TestMetadataUpdateIsBroadcastImmediately: it waits for no tick of the library.
+// The update does not wait for memberlist's next gossip interval.
 func TestMetadataUpdateIsBroadcastImmediately(t *testing.T) {
 	never := func(g *Gossip) {
 		g.tune = func(c *memberlist.Config) { c.GossipInterval, c.ProbeInterval, c.PushPullInterval = 0, time.Hour, 0 }
@@ -159,7 +160,7 @@ func TestBrokerRejoinsImmediatelyAtNewAddress(t *testing.T) {
 	if _, err := b.Join(t.Context(), []string{a.Addr()}); err != nil {
 		t.Fatal(err)
 	}
-	b.stop() // no goodbye; nobody has noticed yet
+	b.stop() // without Leave, so no member has noticed yet
 	again := start(t, Options{Meta: Meta{Broker: 2}})
 	if _, err := again.Join(t.Context(), []string{a.Addr()}); err != nil {
 		t.Fatal(err)
@@ -184,7 +185,7 @@ func TestTwoClustersDoNotMerge(t *testing.T) {
 	if len(a.Members()) != 0 || len(b.Members()) != 0 {
 		t.Errorf("members: %v, %v", a.Members(), b.Members())
 	}
-	// Nor do they by a third that belongs to none and knows both.
+	// They also do not merge through a third member that has no cluster and knows both.
 	c := start(t, Options{Meta: Meta{Broker: NoBroker, ClusterAddr: "c:9093"}})
 	if _, err := c.Join(t.Context(), []string{a.Addr()}); err != nil {
 		t.Fatal(err)

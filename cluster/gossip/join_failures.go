@@ -18,8 +18,8 @@ type joinFailures struct {
 	byAddr map[string]string
 }
 
-// recordReasons records why the members behind one address could not be joined. No reasons means
-// that all of them answered.
+// recordReasons records why the members behind one address could not be joined. An empty list means
+// that all of them responded.
 func (f *joinFailures) recordReasons(addr string, reasons []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

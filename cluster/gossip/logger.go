@@ -11,7 +11,7 @@ func libraryLogger(l *slog.Logger) *log.Logger { return log.New(debugLogWriter{l
 
 type debugLogWriter struct{ log *slog.Logger }
 
-// Write takes one line: "[LEVEL] memberlist: text".
+// Write logs one line of the form "[LEVEL] memberlist: text".
 func (w debugLogWriter) Write(p []byte) (int, error) {
 	text := bytes.TrimSpace(p)
 	if _, rest, ok := bytes.Cut(text, []byte("memberlist: ")); ok {

@@ -45,8 +45,8 @@ type memberTable struct {
 		own          Meta
 		present      map[string]Member           // the live members, by name
 		events       []memberEvent               // not delivered yet; at most one for each member and state
-		recentErrors []*ForeignClusterError      // the latest refusals
-		foreign      map[uuid.UUID]bool          // clusters that were refused: one line in the log for each
+		recentErrors []*ForeignClusterError      // the errors of the latest rejections
+		foreign      map[uuid.UUID]bool          // rejected clusters, so that each is logged only once
 		rejections   map[string]foreignRejection // by gossip address, until a member is admitted there
 		updatedAt    map[string]uint64           // by member: the update counter's value at its last update
 		count        uint64
@@ -101,8 +101,8 @@ func (v *memberTable) find(broker int32) (Member, bool) {
 	return best, last > 0
 }
 
-// asForeignClusterError returns the *ForeignClusterError behind an error of memberlist, which keeps only its
-// text, or else err.
+// asForeignClusterError recovers the *ForeignClusterError behind an error of memberlist, which
+// keeps only the text. It returns any other error unchanged.
 func (v *memberTable) asForeignClusterError(err error) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -114,7 +114,7 @@ func (v *memberTable) asForeignClusterError(err error) error {
 	return err
 }
 
-// checkMemberCluster refuses members of another cluster. A member that belongs to no cluster yet is
+// checkMemberCluster rejects members of another cluster. A member that belongs to no cluster yet is
 // accepted.
 func (v *memberTable) checkMemberCluster(n *memberlist.Node) error {
 	if n.Name == v.self {
@@ -139,7 +139,7 @@ func (v *memberTable) checkMemberCluster(n *memberlist.Node) error {
 	v.mu.recentErrors = append(v.mu.recentErrors[max(0, len(v.mu.recentErrors)-maxForeignClusters):], rejection)
 	if !v.mu.foreign[m.ClusterID] && len(v.mu.foreign) < maxForeignClusters {
 		v.mu.foreign[m.ClusterID] = true
-		v.queueEvent(memberEvent{member: Member{Meta: m}}) // deliver logs the refusal later, because a logger may block
+		v.queueEvent(memberEvent{member: Member{Meta: m}}) // deliver logs the rejection later, because a logger may block
 	}
 	return rejection
 }
@@ -176,7 +176,7 @@ func (v *memberTable) NotifyMerge(peers []*memberlist.Node) error {
 	return nil
 }
 
-// NotifyAlive implements memberlist.AliveDelegate: it refuses a member of another cluster even if a
+// NotifyAlive implements memberlist.AliveDelegate. It rejects a member of another cluster even if a
 // third member reports it.
 func (v *memberTable) NotifyAlive(n *memberlist.Node) error { return v.checkMemberCluster(n) }
 
@@ -192,7 +192,7 @@ func (v *memberTable) updateMember(n *memberlist.Node) {
 	}
 	m, err := memberOf(n)
 	if err != nil {
-		return // checkMemberCluster has refused this member
+		return // checkMemberCluster has rejected this member
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()

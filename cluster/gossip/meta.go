@@ -17,8 +17,8 @@ const NoBroker int32 = -1
 // Meta is the metadata that a process gossips. It must fit into 512 bytes; everything else goes over the cluster port.
 type Meta struct {
 	ClusterID   uuid.UUID // zero: the process belongs to no cluster yet
-	Broker      int32     // NoBroker: none was given or allotted yet
-	Incarnation uuid.UUID // this start of the process; zero before it is registered
+	Broker      int32     // NoBroker: none was configured or assigned yet
+	Incarnation uuid.UUID // this run of the process; zero before it is registered
 	Directory   uuid.UUID // its data directory's id, which orders the founding members
 	ClusterAddr string    // HOST:PORT where brokers connect
 	// Expect is the broker's --bootstrap-expect, or 0 if it does not want to form a cluster.
@@ -26,7 +26,7 @@ type Meta struct {
 	Leaving bool // a graceful shutdown has begun
 }
 
-// State is what gossip says about a member.
+// State is a member's liveness according to gossip.
 type State int8
 
 // The states of a gossip member.
@@ -42,7 +42,7 @@ func (s State) String() string { return [...]string{"", "alive", "dead", "left"}
 // Member is another process in the gossip pool.
 type Member struct {
 	Name string // a random name that is unique to the member's process
-	Addr string // HOST:PORT of its gossip
+	Addr string // HOST:PORT of its gossip port
 	Meta
 }
 

@@ -13,17 +13,17 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// network is a transport that can be cut, and counts what it is given to send.
+// network is a transport that can block addresses, and that counts what it sends.
 type network struct {
 	*memberlist.NetTransport
 	mu struct {
 		sync.Mutex
-		cut   map[string]bool // to these addresses nothing goes
-		since map[string]int  // packets to all others since the last to an address
+		cut   map[string]bool // blocked addresses
+		since map[string]int  // by address: packets sent to others since the last one to it
 	}
 }
 
-// through makes a member send through a network of its own, and forget the dead soon.
+// through makes a member send through this network, and drop dead members early.
 func (n *network) through(t *testing.T) func(*Gossip) {
 	n.mu.cut, n.mu.since = map[string]bool{}, map[string]int{}
 	return func(g *Gossip) {
@@ -49,7 +49,7 @@ func (n *network) set(addr string, cut bool) {
 	n.mu.since[addr] = 0
 }
 
-// send notes that something is sent, and tells whether it arrives.
+// send counts a packet, and reports whether it arrives.
 func (n *network) send(addr string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -62,7 +62,7 @@ func (n *network) send(addr string) bool {
 	return !n.mu.cut[addr]
 }
 
-// quiet is how much went to others since something went to an address.
+// quiet returns how many packets were sent to others since the last one to addr.
 func (n *network) quiet(addr string) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -91,7 +91,7 @@ func (n *network) DialAddressTimeout(a memberlist.Address, timeout time.Duration
 	return n.DialTimeout(a.Addr, timeout)
 }
 
-// brokers are all that should be there, with their gossip addresses.
+// brokers lists the expected brokers with their gossip addresses.
 type brokers struct {
 	mu    sync.Mutex
 	addrs map[int32]string
@@ -103,7 +103,7 @@ func (b *brokers) add(id int32, addr string) {
 	b.addrs[id] = addr
 }
 
-// missing are those that are not known.
+// missing returns the addresses of the expected brokers that are not in known.
 func (b *brokers) missing(known []Member) (addrs []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -115,8 +115,8 @@ func (b *brokers) missing(known []Member) (addrs []string) {
 	return addrs
 }
 
-// TestGossipRecoversAfterNetworkPartition: a cut outlasts the time for which the dead are remembered. Afterwards nobody would dial them
-// again, if those that should be there were not.
+// The network partition lasts longer than memberlist remembers dead members. Only the redialling of
+// expected brokers can reconnect them afterwards.
 func TestGossipRecoversAfterNetworkPartition(t *testing.T) {
 	testkit.Slow(t)
 	all := &brokers{addrs: map[int32]string{}}
@@ -147,7 +147,8 @@ func TestGossipRecoversAfterNetworkPartition(t *testing.T) {
 	testkit.Eventually(t, "both sides have given each other up", func() bool {
 		return len(members[0].Members()) == 1 && len(members[1].Members()) == 1 && len(members[2].Members()) == 0
 	})
-	// Who is remembered gets gossip still; who is forgotten gets nothing but calls, which come ever more rarely.
+	// A member that memberlist remembers still receives gossip. A dropped member is only redialled,
+	// at growing intervals.
 	testkit.Eventually(t, "the lost one is forgotten", func() bool { return networks[0].quiet(lost) > 6 && networks[1].quiet(lost) > 6 })
 	cut(false)
 	testkit.Eventually(t, "all know each other again", whole)

@@ -11,9 +11,9 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Without a key, memberlist decodes what anybody sends: it would allocate a million members because
-// a header says so, or decompress 40 MiB. No release of Karst compresses, or sends user messages or
-// user state. So these are refused before memberlist sees them.
+// Without a key, memberlist decodes whatever anybody sends: it would allocate a million members
+// because a header declares them, or decompress 40 MiB. No release of Karst compresses messages, or
+// sends user messages or user state. So such input is rejected before memberlist sees it.
 
 // The message types of memberlist, which are the first byte of each message.
 const (

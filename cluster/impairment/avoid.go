@@ -7,7 +7,7 @@ import (
 )
 
 // BlocksWrites reports whether the cause is a full or stalled disk. The broker knows that for
-// certain, so it counts at once, at every cluster level, and for any number of brokers.
+// certain, so it takes effect immediately, at every cluster level, and for any number of brokers.
 func (c Cause) BlocksWrites() bool { return c == MetadataUnwritable || c == LogDirUnwritable }
 
 // avoided returns the impairment of a broker if the cluster acts on it, and otherwise zero.
@@ -18,17 +18,17 @@ func (s *State) avoided(id metadata.BrokerID) Broker {
 	return Broker{}
 }
 
-// Avoids reports whether a broker is to get no work that another broker can do.
+// Avoids reports whether a broker should get no work that another broker can do.
 func (s *State) Avoids(id metadata.BrokerID) bool { return s.avoided(id).Cause != "" }
 
-// AvoidsLink reports whether records are to take another way than between two brokers.
+// AvoidsLink reports whether replication should avoid the link between two brokers.
 func (s *State) AvoidsLink(a, b metadata.BrokerID) bool {
 	_, bad := s.Link(a, b)
 	return bad && !s.ReportOnly
 }
 
-// Affects reports whether the verdict matters to a partition: one of its replicas is avoided or is
-// cut off from the controller, or a link between two of them is avoided.
+// Affects reports whether the state matters to a partition: one of its replicas is avoided or is
+// disconnected from the controller, or a link between two of them is avoided.
 func (s *State) Affects(replicas []metadata.BrokerID) bool {
 	for i, id := range replicas {
 		badLink := func(o metadata.BrokerID) bool { return s.AvoidsLink(id, o) }
@@ -40,7 +40,8 @@ func (s *State) Affects(replicas []metadata.BrokerID) bool {
 }
 
 // followsMetadata reports whether a broker learns of new topics, leaders and epochs. A controller
-// that is unreachable itself is about to be replaced, so its links say nothing about the others.
+// that is itself unreachable is about to be replaced, so its broken links imply nothing about the
+// other brokers.
 func (s *State) followsMetadata(id metadata.BrokerID) bool {
 	if b := s.avoided(id); b.Cause == MetadataUnwritable || b.Cause == MetadataBehind && !b.Recovering {
 		return false
@@ -49,18 +50,20 @@ func (s *State) followsMetadata(id metadata.BrokerID) bool {
 	return s.ReportOnly || !s.Disconnected(id, s.Controller) || c.Cause == Unreachable && !c.Recovering
 }
 
-// CanAppend reports whether a broker can take a role and append, however slowly.
+// CanAppend reports whether a broker can become a leader or follower and append records, however
+// slowly.
 func (s *State) CanAppend(id metadata.BrokerID) bool {
 	return s.followsMetadata(id) && !s.avoided(id).Cause.BlocksWrites()
 }
 
-// CanReplicate reports whether a follower can copy a leader's records, however slowly.
+// CanReplicate reports whether a follower can fetch and append a leader's records, however slowly.
 func (s *State) CanReplicate(leader, follower metadata.BrokerID) bool {
 	return s.CanAppend(follower) && !s.blocks(leader, follower)
 }
 
-// blocks reports whether a follower holds up all writes, and cannot leave the ISR by itself. One
-// with a full log directory does leave by itself, but only where it has refused a write.
+// blocks reports whether a follower holds up all writes, and cannot leave the ISR on its own. A
+// follower with a full log directory does leave on its own, but only the partitions in which a
+// write has failed.
 func (s *State) blocks(leader, follower metadata.BrokerID) bool {
 	return !s.followsMetadata(follower) || !s.ReportOnly && s.Disconnected(leader, follower)
 }
@@ -73,12 +76,13 @@ type Replica struct {
 	Adding  bool // a reassignment waits for it to join the ISR
 }
 
-// Excludes reports whether an ISR is better off without the follower f, which may be a member or
-// not. The controller removes followers by this rule and the leader admits them by it, so neither
-// undoes what the other has done. No ISR falls below minISR by it.
+// Excludes reports whether an ISR is better off without the follower f, which need not be a member.
+// The controller removes followers by this rule and the leader admits them by it, so neither undoes
+// what the other has done. The rule never shrinks an ISR below minISR.
 //
-// A follower that is only slow, or is recovering, is worth more than its delay if without it fewer
-// than two working replicas would remain, or a single rack, or if a move waits for it.
+// A follower that is only slow, or is recovering, is kept despite the latency that it adds if the
+// ISR would otherwise have fewer than two working replicas or span only one rack, or if a
+// reassignment is waiting for it.
 func (s *State) Excludes(leader metadata.BrokerID, f Replica, isr []Replica, minISR int) bool {
 	if f.ID == leader {
 		return false

@@ -12,64 +12,67 @@ import (
 )
 
 const (
-	// reportTTL is how long a report counts.
+	// reportTTL is how long a report stays valid.
 	reportTTL = 1500 * time.Millisecond
-	// warmUp is how long a new controller collects reports before it judges.
+	// warmUp is how long a new controller collects reports before it evaluates them.
 	warmUp = time.Second
-	// returnGrace is how long the links of a broker that was away are not judged. Probes that were
-	// sent during its absence must first fail and be repeated.
+	// returnGrace is how long the links of a broker that was away are not evaluated. Probes that
+	// were sent during its absence must first fail and be repeated.
 	returnGrace = UnreachableAfter + 2*time.Second
-	// maxEvidenceGap is how long evidence may be missing without counting as ended.
+	// maxEvidenceGap is how long the evidence of a fault may be absent before the fault counts as
+	// ended.
 	maxEvidenceGap = 1500 * time.Millisecond
-	// A broker or link is taken back baseRecoveryDelay after its evidence has ended. Each relapse within
-	// memory doubles that, at most maxDoublings times.
+	// A broker or link is healthy again baseRecoveryDelay after its evidence has ended. Each
+	// relapse within relapseWindow doubles that delay, at most maxDoublings times.
 	baseRecoveryDelay = 10 * time.Second
 	maxDoublings      = 5
 	relapseWindow     = 10 * time.Minute
 )
 
-// Cluster is what a Detector needs to know of the metadata.
+// Cluster is the part of the metadata that a Detector needs.
 type Cluster struct {
 	Self       metadata.BrokerID
 	Brokers    []*metadata.Broker // sorted by id
 	Voters     []metadata.BrokerID
 	ReportOnly bool // see State
-	// ClockSkews says how far each clock that impairs its broker is ahead of most brokers' clocks.
+	// ClockSkews holds, for each broker whose clock is wrong enough to impair it, how far that
+	// clock is ahead of the majority's.
 	ClockSkews map[metadata.BrokerID]time.Duration
 }
 
-// Detector turns the brokers' reports into a State. Every broker has one, because any may become the
-// controller: the controller calls Tick, and the others call Adopt. It is not safe for concurrent
-// use.
+// Detector turns the brokers' reports into a State. Every broker has one, because any broker may
+// become the controller: the controller calls Tick, and the others call Adopt. It is not safe for
+// concurrent use.
 type Detector struct {
 	brokers   map[metadata.BrokerID]*processState
 	histories map[subject]*history
 	state     State
-	last      time.Time // of Tick or Adopt
-	termStart time.Time // of this broker's term as the controller; zero outside it
-	// betterSince is since when another voter would make a better controller.
+	last      time.Time // of the last Tick or Adopt
+	termStart time.Time // when this broker became the controller; zero if it is not
+	// betterSince is the time since which another voter would have been a better controller.
 	betterSince time.Time
 }
 
-// processState is what a Detector knows of a broker's process.
+// processState is what a Detector knows about a broker's process.
 type processState struct {
 	incarnation uuid.UUID
 	report      Report
 	reported    time.Time
-	lastAway    time.Time // when it was last out of everybody's reach
+	lastAway    time.Time // when no broker could last reach it
 }
 
-// history is the case of one broker or link.
+// history tracks the evidence against one broker or link over time.
 type history struct {
 	cause           Cause
 	evidence        string
-	first, lastSeen time.Time // the latest run of evidence
+	first, lastSeen time.Time // start and end of the latest run of evidence
 	since           time.Time // when it became impaired; zero while it is not
 	ended           time.Time
 	relapses        int
 }
 
-// suspicion is present evidence. It makes its subject impaired once it has lasted for patience.
+// suspicion is current evidence of a fault. Its subject becomes impaired once the evidence has
+// lasted for minDuration.
 type suspicion struct {
 	subject
 	cause       Cause
@@ -77,7 +80,7 @@ type suspicion struct {
 	minDuration time.Duration
 }
 
-// NewDetector returns a Detector for which all is well.
+// NewDetector returns a Detector in which no broker or link is impaired.
 func NewDetector() *Detector {
 	return &Detector{brokers: map[metadata.BrokerID]*processState{}, histories: map[subject]*history{}}
 }
@@ -88,7 +91,8 @@ func (j *Detector) RecordReport(from metadata.Member, r Report, now time.Time) {
 	k.report, k.reported = r, now
 }
 
-// process returns what is known of a process. A restart clears the record of its broker.
+// process returns the state of a broker's process. A restart clears the history of the broker and
+// its links.
 func (j *Detector) process(m metadata.Member, now time.Time) *processState {
 	k := j.brokers[m.Broker]
 	if k == nil || k.incarnation != m.Incarnation {
@@ -99,7 +103,8 @@ func (j *Detector) process(m metadata.Member, now time.Time) *processState {
 	return k
 }
 
-// track follows the registered brokers. After a time without a controller, all count as returned.
+// track updates the set of registered brokers. After a period without a controller, all of them
+// count as having just returned.
 func (j *Detector) track(brokers []*metadata.Broker, now time.Time) {
 	registered := make(map[metadata.BrokerID]*processState, len(brokers))
 	for _, b := range brokers {
@@ -114,7 +119,7 @@ func (j *Detector) track(brokers []*metadata.Broker, now time.Time) {
 	})
 }
 
-// Adopt takes over the controller's verdict.
+// Adopt replaces this detector's state with the State that the controller has sent.
 func (j *Detector) Adopt(s State, brokers []*metadata.Broker, now time.Time) {
 	j.track(brokers, now)
 	j.state, j.termStart, j.betterSince = s, time.Time{}, time.Time{}
@@ -152,8 +157,8 @@ func (j *Detector) historyOf(x subject) *history {
 	return j.histories[x]
 }
 
-// Tick returns the verdict, and the voter to which the controller should hand its role, or
-// metadata.NoBroker.
+// Tick evaluates the reports. It returns the new State, and the voter to which the controller
+// should transfer its role, or metadata.NoBroker.
 func (j *Detector) Tick(c Cluster, now time.Time) (s State, nextController metadata.BrokerID) {
 	if j.termStart.IsZero() || now.Sub(j.last) > reportTTL {
 		j.termStart = now
@@ -170,7 +175,8 @@ func (j *Detector) Tick(c Cluster, now time.Time) (s State, nextController metad
 	return j.state, j.nextController(p, now)
 }
 
-// decide updates the cases. The gravest suspicions come first, and a subject's first one counts.
+// decide updates the histories. suspicions is sorted with the most severe first, and only the first
+// one of each subject counts.
 func (j *Detector) decide(p *snapshot, suspicions []suspicion, now time.Time) {
 	var impaired []subject
 	noted := map[subject]bool{}
@@ -189,8 +195,8 @@ func (j *Detector) decide(p *snapshot, suspicions []suspicion, now time.Time) {
 			impaired = append(impaired, x)
 		}
 	}
-	// Trouble in several racks is more likely the cluster's than the brokers', and there would be
-	// nowhere to move the work. So only the rack with the gravest case counts.
+	// Faults in several racks more likely have a cluster-wide cause, and there would be nowhere to
+	// move the work. So only the rack with the most severe fault counts.
 	first := metadata.NoBroker
 	for _, x := range impaired {
 		switch h := j.histories[x]; {
@@ -209,7 +215,7 @@ func (j *Detector) decide(p *snapshot, suspicions []suspicion, now time.Time) {
 	}
 }
 
-// recordEvidence records evidence, and reports whether it suffices.
+// recordEvidence records a suspicion, and reports whether the subject now counts as impaired.
 func (h *history) recordEvidence(s suspicion, now time.Time) bool {
 	if h.cause.BlocksWrites() && !s.cause.BlocksWrites() {
 		h.end(now)
@@ -244,7 +250,7 @@ func (h *history) recoveryDelay() time.Duration {
 	return baseRecoveryDelay << h.relapses
 }
 
-// buildState lists the impaired brokers and links, without those of brokers that are down.
+// buildState lists the impaired brokers and links, omitting brokers that are down and their links.
 func (j *Detector) buildState(p *snapshot, now time.Time) State {
 	s := State{Controller: p.Self, ReportOnly: p.ReportOnly}
 	for _, x := range slices.SortedFunc(maps.Keys(j.histories), subject.compare) {
@@ -262,8 +268,9 @@ func (j *Detector) buildState(p *snapshot, now time.Time) State {
 	return s
 }
 
-// nextController returns the voter that should be the controller instead. The reports of one fault arrive
-// over about a second, and the heir must have heard the verdict, so the controller waits a little.
+// nextController returns the voter that should replace the controller. The reports of one fault
+// arrive over about a second, and the next controller must have received the State, so the
+// controller waits briefly.
 func (j *Detector) nextController(p *snapshot, now time.Time) metadata.BrokerID {
 	own, impaired := j.state.Broker(p.Self)
 	best := p.betterController(&j.state, impaired && !own.Recovering)

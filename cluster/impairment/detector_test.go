@@ -12,7 +12,8 @@ import (
 
 type id = metadata.BrokerID
 
-// testCluster runs the Observers of some brokers and the Detector of broker 1, over a network without delay.
+// testCluster runs the Observers of several brokers and the Detector of broker 1, over a simulated
+// network without delay.
 type testCluster struct {
 	Cluster
 	t         *testing.T
@@ -25,14 +26,14 @@ type testCluster struct {
 	nextController id
 }
 
-// faults may each be nil.
+// faults holds the faults to inject. Each may be nil.
 type faults struct {
 	blocked func(from, to id, large bool) bool
-	lossy   func(a, b id) bool // every fifth probe
+	lossy   func(a, b id) bool // loses every fifth probe
 	edit    func(id, *Report)
 }
 
-// newTestCluster has one broker for each letter of racks; a dot is a broker without a rack.
+// newTestCluster creates one broker for each character of racks; a dot is a broker without a rack.
 func newTestCluster(t *testing.T, racks string) *testCluster {
 	r := &testCluster{t: t, now: time.Unix(1e9, 0), detector: NewDetector(), observers: map[id]*Observer{}, probes: map[subject]int{}}
 	r.Self = 1
@@ -74,7 +75,8 @@ func (r *testCluster) step() {
 	r.state, r.nextController = r.detector.Tick(r.Cluster, r.now)
 }
 
-// expect runs for a span and compares the verdict, leaving out the links of impaired brokers.
+// expect runs for the given time and compares the State with want, omitting the links of impaired
+// brokers.
 func (r *testCluster) expect(span time.Duration, want string) {
 	r.t.Helper()
 	for range span / TickInterval {
@@ -178,8 +180,8 @@ func TestFirstReportOfAFaultImpairsNoBroker(t *testing.T) {
 	r.expect(0, "1 unreachable")
 }
 
-// timeToDetection closes the port of broker 1 and restarts broker 3 two seconds later. It returns how
-// long the first verdict took.
+// timeToDetection closes the port of broker 1 and restarts broker 3 two seconds later. It returns
+// how long it took to detect the first impairment.
 func (r *testCluster) timeToDetection() time.Duration {
 	began := r.now
 	r.faults = closedPort(1)
@@ -362,7 +364,8 @@ func TestISRKeepsASlowFollowerThatItNeeds(t *testing.T) {
 	}
 }
 
-// The controller's own probes pass, and the next of them will tell it that the way back fails.
+// The controller's own probes succeed, and the next one will inform it that the reverse direction
+// fails.
 func TestBrokerDisconnectedFromControllerIsNotImpairedIfAnotherVoterReachesIt(t *testing.T) {
 	r := newTestCluster(t, "abc")
 	r.blocked = func(from, to id, _ bool) bool { return from == 2 && to == 1 }

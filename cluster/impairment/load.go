@@ -6,23 +6,24 @@ import "time"
 type Load struct {
 	Written     int64 // to its logs
 	Transferred int64 // to and from clients and brokers
-	Backlog     int64 // the part of Transferred with which a replica catches up
+	Backlog     int64 // the part of Transferred with which replicas catch up
 }
 
-// The averages of a meter span at least shortSpan counts, and at most longSpan.
+// The averages of a meter span at least shortSpan samples, and at most longSpan.
 const shortSpan, longSpan = 4, 300
 
-// meter turns counts of bytes into rates.
+// meter turns byte counters into rates.
 //
-// The page cache takes a burst or a backlog much faster than the disk, which is then busy long
+// The page cache absorbs a burst or a backlog much faster than the disk, which is then busy long
 // after the last write. So while the disk is behind, a second average spreads the bytes over all
-// that time. It falls towards the rate at which the disk really writes: a sound disk stays busy
-// until it has finished, and one that crawls drops below busyFloor and loses its excuse.
+// that time. That average falls towards the rate at which the disk really writes. A healthy disk
+// therefore counts as busy until it has finished, while a very slow one drops below busyFloor, and
+// load no longer explains its latency.
 type meter struct {
 	total          Load
-	counted        time.Time // when total was
+	counted        time.Time // when total was sampled
 	recent, spread Load
-	behindFor      int64 // counts
+	behindFor      int64 // in samples
 }
 
 func (m *meter) count(total Load, diskBehind bool, now time.Time) {
@@ -49,18 +50,18 @@ func (m *meter) count(total Load, diskBehind bool, now time.Time) {
 func (m *meter) rates() Load {
 	l := m.recent
 	l.Written = max(l.Written, m.spread.Written)
-	if m.spread.Backlog >= busyFloor { // less would excuse only the network, which has finished
+	if m.spread.Backlog >= busyFloor { // less would only explain a slow network, and the transfer is over
 		l.Backlog = max(l.Backlog, m.spread.Backlog)
 	}
 	return l
 }
 
-// RecordLoad records the bytes handled since the process began, and whether a log's sync is overdue.
-// Call it about once a second.
+// RecordLoad records the bytes handled since the process started, and whether a log's sync is
+// overdue. Call it about once a second.
 func (o *Observer) RecordLoad(total Load, syncOverdue bool, now time.Time) {
 	o.load.count(total, syncOverdue || o.syncTime() >= slowFloor, now)
 }
 
-// IsWriteHeavy reports whether the broker's writes could excuse its disk. If not, the caller of RecordLoad
-// need not search the logs for an overdue sync.
+// IsWriteHeavy reports whether the broker writes enough to explain a slow disk. If not, the caller
+// of RecordLoad need not search the logs for an overdue sync.
 func (o *Observer) IsWriteHeavy() bool { return o.load.rates().Written >= busyFloor }

@@ -5,14 +5,15 @@ import (
 	"time"
 )
 
-// writes is a load on broker 2. All figures are in MB, or in MB a second.
+// writes is a load on broker 2. All values are in MB, or in MB a second.
 type writes struct {
 	bulk, arrives, disk int64
 	steady              int64 // on every broker
-	backlog             bool  // the bulk is one
+	backlog             bool  // the bulk writes are a replica catching up
 }
 
-// feed lets the page cache of broker 2 take the writes. Its syncs are slow while it has any.
+// feed simulates the writes going to the page cache of broker 2. Its syncs are slow while it has
+// unsynced data.
 func (r *testCluster) feed(w writes) {
 	totals, unsynced := map[id]Load{}, int64(0)
 	r.edit = func(b id, report *Report) {

@@ -10,12 +10,13 @@ import (
 )
 
 const (
-	// TickInterval is how often Observer.Tick and Detector.Tick are to be called.
+	// TickInterval is how often Observer.Tick and Detector.Tick must be called.
 	TickInterval = 200 * time.Millisecond
-	// UnreachableAfter is how long probes must go unanswered until a link counts as cut. It is longer than
-	// the silence after which a broker is fenced, so a dead or paused broker is never impaired.
+	// UnreachableAfter is how long probes must get no response before a link counts as
+	// disconnected. It is longer than the silence after which a broker is fenced, so a dead or
+	// paused broker is never impaired.
 	UnreachableAfter = 3 * time.Second
-	// LargeProbeBytes is the padding of a large probe and of its answer. It fills a jumbo frame.
+	// LargeProbeBytes is the padding of a large probe and of its response. It fills a jumbo frame.
 	LargeProbeBytes = 9216
 
 	ticksPerProbe = 5
@@ -23,14 +24,15 @@ const (
 	overdueAfter = time.Second
 	// lossWindow is how many probes of one link are remembered; see peer.lost.
 	lossWindow = 64
-	// A probe that was sent again counts as lost if it took lossDelay. Faster repairs hurt nobody.
+	// A probe that TCP retransmitted counts as lost if it took at least lossDelay. Faster
+	// retransmissions do no harm.
 	lossDelay = 150 * time.Millisecond
 )
 
 // Report is what a broker has measured.
 type Report struct {
-	DiskFault     Cause         // Stuck, LogDirUnwritable or empty
-	MetadataStall time.Duration // for how long it has applied nothing of what the controller has
+	DiskFault     Cause         // MetadataUnwritable, LogDirUnwritable or empty
+	MetadataStall time.Duration // how long it has been behind the controller without applying anything
 	SyncLatency   time.Duration // of a small write to its slowest disk; 0: unknown
 	TimerDelay    time.Duration // how late its timers fire, on average
 	Load          Load          // in bytes per second
@@ -40,22 +42,23 @@ type Report struct {
 // PeerReport is what a broker knows of its link to another one.
 type PeerReport struct {
 	ID            metadata.BrokerID
-	Responding    bool          // it has answered lately
-	Silent        bool          // it has not answered for UnreachableAfter
-	ReverseSilent bool          // it answers, and says that this broker is Silent
+	Responding    bool          // the peer has responded recently
+	Silent        bool          // the peer has not responded for UnreachableAfter
+	ReverseSilent bool          // the peer responds, but reports this broker as Silent
 	Lost          int           // of the last lossWindow probes
 	RoundTrip     time.Duration // the shortest of the last few; 0: unknown
 }
 
-// Observer decides when a broker probes the others, and sums up what it measures. It is not safe
-// for concurrent use. The zero value is ready.
+// Observer decides when a broker probes the others, and aggregates what the broker measures. It is
+// not safe for concurrent use. The zero value is ready to use.
 //
-// A healthy link gets one small probe a second, and the links take turns at a large one. Trouble
-// makes the probes large, to tell how far a wrong MTU reaches, or frequent, to count lost packets.
+// A healthy link gets one small probe a second, and the links take turns to get a large one. If
+// probes fail, they become large, to find all links with an MTU mismatch. If packets are lost,
+// probes become more frequent, to measure the loss rate.
 type Observer struct {
 	peers map[metadata.BrokerID]*peer
 	ticks int
-	last  time.Time // of Tick
+	last  time.Time // of the last Tick
 
 	late        time.Duration
 	sync        time.Duration
@@ -63,22 +66,22 @@ type Observer struct {
 	load        meter
 	applied     uint64
 	behindSince time.Time
-	appliedAt   time.Time // of RecordApplied
+	appliedAt   time.Time // time of the last RecordApplied
 }
 
 type peer struct {
 	member         metadata.Member
 	fenced         bool
 	sent           time.Time // of the probe in flight; zero if there is none
-	waitingSince   time.Time // when the first probe since the last answer was sent
+	waitingSince   time.Time // when the first probe since the last response was sent
 	lastResponse   time.Time
 	reverseSilent  bool
-	lossReportedAt time.Time // when it last said that it loses probes
-	lost           uint64    // one bit for each answered probe
+	lossReportedAt time.Time // when the peer last reported lost probes
+	lost           uint64    // one bit for each probe that got a response
 	roundTrips     [4]time.Duration
 }
 
-// Probe is a call to another broker.
+// Probe is a test request to another broker.
 type Probe struct {
 	To    metadata.Member
 	Large bool
@@ -92,8 +95,8 @@ type ProbeResult struct {
 	ReverseSilent bool // what RecordIncomingProbe returned on the other broker
 }
 
-// Tick returns the probes to send. Each must end in RecordProbeResult, after UnreachableAfter at the latest. late is how
-// long after its time this call comes.
+// Tick returns the probes to send. For each, the caller must call RecordProbeResult within
+// UnreachableAfter. late is how long after its scheduled time this call is made.
 func (o *Observer) Tick(now time.Time, late time.Duration, others []*metadata.Broker) (probes []Probe) {
 	o.track(now, others)
 	o.late += (min(late, overdueAfter) - o.late) / 10 // one long pause must fade as fast as a short one
@@ -120,7 +123,7 @@ func (o *Observer) Tick(now time.Time, late time.Duration, others []*metadata.Br
 	return probes
 }
 
-// track updates the set of peers. A pause of this process is not held against them.
+// track updates the set of peers. A pause of this process does not count as their silence.
 func (o *Observer) track(now time.Time, others []*metadata.Broker) {
 	peers := make(map[metadata.BrokerID]*peer, len(others))
 	for _, b := range others {
@@ -150,7 +153,7 @@ func since(t, now time.Time) time.Duration {
 	return now.Sub(t)
 }
 
-// RecordProbeResult records the end of a probe.
+// RecordProbeResult records the result of a probe.
 func (o *Observer) RecordProbeResult(x Probe, r ProbeResult, now time.Time) {
 	p := o.peers[x.To.Broker]
 	if p == nil || p.member != x.To {
@@ -166,15 +169,15 @@ func (o *Observer) RecordProbeResult(x Probe, r ProbeResult, now time.Time) {
 	}
 	p.waitingSince, p.lastResponse = time.Time{}, now
 	p.lost <<= 1
-	if repeated || r.Retransmitted && took >= lossDelay { // an outage counts once, so only many add up
+	if repeated || r.Retransmitted && took >= lossDelay { // an outage counts as one loss, so only repeated ones add up
 		p.lost |= 1
 	}
 	copy(p.roundTrips[1:], p.roundTrips[:])
 	p.roundTrips[0] = took
 }
 
-// RecordIncomingProbe records another broker's probe, and reports whether that broker is Silent. So both ends
-// know of a link that opens in only one direction.
+// RecordIncomingProbe records another broker's probe, and reports whether that broker is Silent.
+// This way both ends learn of a link that works in only one direction.
 func (o *Observer) RecordIncomingProbe(from metadata.BrokerID, lossy bool, now time.Time) (silent bool) {
 	p := o.peers[from]
 	if p == nil {
@@ -189,7 +192,8 @@ func (o *Observer) RecordIncomingProbe(from metadata.BrokerID, lossy bool, now t
 // SyncStarted records that a timed sync begins.
 func (o *Observer) SyncStarted(now time.Time) { o.syncBegan = now }
 
-// SyncFinished records how long the sync took on the slowest disk, and returns the pause before the next.
+// SyncFinished records how long the sync took on the slowest disk, and returns the delay before the
+// next timed sync.
 func (o *Observer) SyncFinished(took time.Duration) (delay time.Duration) {
 	o.sync, o.syncBegan = took, time.Time{}
 	if took >= slowFloor {
@@ -206,8 +210,8 @@ func (o *Observer) syncTime() time.Duration {
 	return o.sync
 }
 
-// RecordApplied records how much of the metadata log this broker and the controller have applied. It
-// reports whether this broker has all of it, or has got further since the last call.
+// RecordApplied records how much of the metadata log this broker and the controller have applied.
+// It reports whether this broker is up to date, or has made progress since the last call.
 func (o *Observer) RecordApplied(applied, controller uint64, now time.Time) bool {
 	follows := applied >= controller || applied > o.applied
 	if follows || now.Sub(o.appliedAt) > UnreachableAfter { // a time without a controller does not count

@@ -21,8 +21,8 @@ var zoneFaults = []zoneFault{
 	{"cut", PeerReport{Silent: true}},
 }
 
-// ticker returns a function that lets time pass and runs a Detector on brokers in three racks. The
-// Detector has seen the cluster healthy, and gets reports of the fault from then on.
+// ticker returns a function that advances the clock and runs a Detector on brokers in three racks.
+// The Detector has seen the cluster healthy, and gets reports of the fault from then on.
 func (f zoneFault) ticker(brokers int) func() State {
 	c, detector, now := Cluster{Self: 1, Voters: []id{1, 2, 3}}, NewDetector(), time.Unix(1e9, 0)
 	for n := id(1); int(n) <= brokers; n++ {

@@ -9,18 +9,21 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// Slowness is relative. A figure is an outlier if it is above a floor, and slowFactor times what is
-// usual in the other racks. So if all brokers are slow, none is impaired.
+// Slowness is relative. A measurement is an outlier if it is above a floor, and is slowFactor times
+// the usual value in the other racks. So if all brokers are slow, none is impaired.
 const (
 	slowFactor = 8
 	slowFloor  = 50 * time.Millisecond
-	lossFloor  = 0.05 // of the probes; each has a packet there and one back
-	// minSlowDuration is how long a broker must be an outlier. A link has twice as long, so that the
-	// losses of a broker are not first held against its peers.
+	lossFloor  = 0.05 // fraction of the probes, each with one packet in each direction
+	// minSlowDuration is how long a broker must be an outlier before it is impaired. A link must be
+	// one for twice as long, so that a broker's packet loss is attributed to that broker before its
+	// links are blamed.
 	minSlowDuration = 10 * time.Second
-	// A broker is busy if it handles busyFloor bytes a second, and half as much again as is usual.
+	// A broker is busy if it handles at least busyFloor bytes a second, and 1.5 times the usual
+	// load.
 	busyFloor = 8 << 20
-	// From backlogFloor bytes a second, a replica that catches up may be filling a narrow link.
+	// At backlogFloor bytes a second or more, a replica that is catching up may be saturating a
+	// slow link.
 	backlogFloor = 64 << 10
 )
 
@@ -28,7 +31,7 @@ const (
 func (p *snapshot) slowness() (found []suspicion) {
 	reporting := filter(p.evaluated, func(id metadata.BrokerID) bool { return p.brokers[id].fresh })
 	losses := p.sumLosses(reporting)
-	for _, b := range p.Brokers { // a very slow one is fenced now and then, which must not clear it
+	for _, b := range p.Brokers { // a very slow broker is occasionally fenced, which must not clear it
 		if s, ok := p.compare(b.ID, reporting).suspicion(losses); ok {
 			found = append(found, s)
 		}
@@ -56,8 +59,9 @@ func (p *snapshot) lossyLinks(healthy []metadata.BrokerID) (found []suspicion) {
 	return found
 }
 
-// isOutlier compares a figure with the usual one. What is impaired must fall to half of the limit,
-// so that a figure near the limit does not move leaders back and forth.
+// isOutlier compares a measurement with the usual value. For a broker or link that is already
+// impaired, it must fall to half of the threshold, so that a value near the threshold does not move
+// leaders back and forth.
 func isOutlier[T time.Duration | float64](metric, usual, floor T, impaired bool) bool {
 	if impaired {
 		metric *= 2
@@ -103,7 +107,7 @@ func (p *snapshot) racksOf(x subject) subject {
 	return between(p.brokers[x.a].rack, p.brokers[x.b].rack)
 }
 
-// comparison holds one broker against the others.
+// comparison compares one broker with the others.
 type comparison struct {
 	*snapshot
 	broker            *brokerSnapshot
@@ -119,8 +123,8 @@ func (p *snapshot) compare(id metadata.BrokerID, with []metadata.BrokerID) compa
 	}
 }
 
-// medians returns the lower and the upper median of a figure of the brokers in other racks.
-// Callers take the one that is kinder to the broker.
+// medians returns the lower and the upper median of a metric over the brokers in other racks.
+// Callers use the one that is less likely to impair the broker.
 func medians[T ~int64 | float64](c comparison, metric func(*brokerSnapshot) T) (lower, upper T) {
 	if len(c.others) == 0 {
 		return 0, 0
@@ -155,7 +159,7 @@ func (c comparison) suspicion(losses lossSums) (suspicion, bool) {
 	return suspicion{}, false
 }
 
-// busy reports whether the broker's load explains its slowness. That excuses no broker which is
+// busy reports whether the broker's load explains its slowness. It is false for a broker that is
 // already impaired, because catching up is a load too.
 func (c comparison) busy(load func(*brokerSnapshot) int64) bool {
 	if c.impaired || load(c.broker) < busyFloor {
@@ -182,8 +186,9 @@ func (c comparison) outlier(what string, metric func(*brokerSnapshot) time.Durat
 		humanize.Duration(max(usual, time.Millisecond)))
 }
 
-// slowDisk spares a disk that carries a backlog, however busy the others are. It also spares one
-// whose broker was impaired for another cause, since that broker has to catch up afterwards.
+// slowDisk returns the evidence if the broker's disk is slow. It exempts a disk that is writing a
+// backlog, however busy the other disks are. That also applies if the broker is impaired for
+// another cause, since it has to catch up afterwards.
 func (c comparison) slowDisk() string {
 	was, _ := c.previous.Broker(c.broker.ID)
 	c.impaired = was.Cause == SlowDisk
@@ -206,8 +211,9 @@ func (c comparison) behind() string {
 	return "it has not applied any metadata changes for " + humanize.Duration(c.broker.MetadataStall)
 }
 
-// lossy needs most of the broker's links to lose packets, and a link without it that does not.
-// The lack of such a link does not clear a broker that is impaired.
+// lossy returns the evidence if most of the broker's links lose packets, and a link between other
+// brokers does not. If there is no other link to compare with, a broker that is already impaired
+// stays impaired.
 func (c comparison) lossy(losses lossSums) string {
 	own, _ := medians(c, func(o *brokerSnapshot) float64 { return c.loss(between(c.broker.ID, o.ID)).ratio() })
 	if own == 0 || len(c.others) < 2 && !c.impaired || c.fillsNetwork() {

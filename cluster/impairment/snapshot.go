@@ -9,29 +9,29 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// snapshot is what the reports show at one moment.
+// snapshot combines the brokers' reports at one moment, for one evaluation by the Detector.
 type snapshot struct {
 	Cluster
-	previous *State // the last verdict
+	previous *State // the result of the last evaluation
 	brokers  map[metadata.BrokerID]*brokerSnapshot
-	// evaluated are the brokers that have been present for returnGrace. Those that are impaired come
-	// first, so that they win a tie and the verdict does not swing.
+	// evaluated lists the brokers that have been present for returnGrace. Those that are already
+	// impaired come first, so that they are blamed in a tie and the result does not flap.
 	evaluated []metadata.BrokerID
-	returned  []metadata.BrokerID // present, but not yet judged
+	returned  []metadata.BrokerID // present, but not yet evaluated
 	// undecidedOf and roundTripTo cache undecided and comparison.roundTrip, which are needed for
 	// each link but depend on only one broker.
 	undecidedOf map[metadata.BrokerID]bool
 	roundTripTo map[metadata.BrokerID]time.Duration
 }
 
-// brokerSnapshot is a broker in a picture.
+// brokerSnapshot is one broker in a snapshot.
 type brokerSnapshot struct {
 	*metadata.Broker
 	Report
-	fresh   bool // the report is fresh; otherwise it lacks Peers
-	present bool // it reports, or answers a broker that reports
-	// rack is the first of the brokers that may fail together with it. Without several racks, each
-	// broker is its own.
+	fresh   bool // the report is recent; otherwise Peers is empty
+	present bool // it sends reports, or responds to a broker that does
+	// rack identifies the broker's failure domain by the id of the first broker in it. Unless the
+	// cluster has several racks, each broker is its own failure domain.
 	rack metadata.BrokerID
 }
 
@@ -101,7 +101,7 @@ func (p *snapshot) sameRack(a, b metadata.BrokerID) bool {
 	return p.brokers[a].rack == p.brokers[b].rack
 }
 
-// unwritableDisks lists the brokers whose disks take no writes.
+// unwritableDisks lists the brokers whose disks accept no writes.
 func (p *snapshot) unwritableDisks() (found []suspicion) {
 	for _, b := range p.Brokers {
 		if cause := p.brokers[b.ID].DiskFault; cause != "" && !b.Fenced {
@@ -124,7 +124,7 @@ func (p *snapshot) clockSkews() (found []suspicion) {
 	return found
 }
 
-// SkewText says how far a clock is off, as in "2h behind" and "2h ahead of".
+// SkewText describes how far a clock is off, as in "2h behind" and "2h ahead of".
 func SkewText(ahead time.Duration) string {
 	if ahead < 0 {
 		return humanize.Duration(-ahead.Round(time.Second)) + " behind"

@@ -10,31 +10,32 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Cause says what is wrong with a broker or a link. The values appear in JSON and in metrics.
+// Cause identifies what is wrong with a broker or a link. The values appear in JSON and in metrics.
 type Cause string
 
-// The causes of an impairment. A link can only be Unreachable or Lossy.
+// The causes of an impairment. A link can only have Unreachable or PacketLoss.
 const (
-	Unreachable        Cause = "unreachable"  // probes go unanswered: a closed port, a cut, a wrong MTU
+	Unreachable        Cause = "unreachable"  // probes get no response: a closed port, a network partition, a wrong MTU
 	MetadataBehind     Cause = "behind"       // the broker has stopped applying the metadata log
 	MetadataUnwritable Cause = "metadata-log" // it cannot write its copy of the metadata log
 	LogDirUnwritable   Cause = "unwritable"   // a log directory is full or stalled
 	PacketLoss         Cause = "packet-loss"
 	SlowDisk           Cause = "slow-disk"
-	SlowNetwork        Cause = "slow-network" // it answers far later than the other brokers of its rack
+	SlowNetwork        Cause = "slow-network" // it responds much later than the other brokers of its rack
 	CPUStarved         Cause = "starved"      // its process gets too little CPU time
-	ClockSkew          Cause = "clock"        // by its clock, records with the right time are out of bounds
+	ClockSkew          Cause = "clock"        // by its clock, records with correct timestamps are out of bounds
 )
 
-// Broker is an impaired broker. It may be fenced too, if the controller cannot hear it.
+// Broker is an impaired broker. It may also be fenced, if its heartbeats do not reach the
+// controller.
 type Broker struct {
 	ID    metadata.BrokerID
 	Cause Cause
-	// Evidence is a clause with what was measured, such as "its syncs take 500ms, against 2ms on the
-	// other brokers".
+	// Evidence is a clause that states what was measured, such as "its disk syncs take 500ms,
+	// compared with 2ms on the other brokers".
 	Evidence string
 	Since    time.Time
-	// Recovering is set once the evidence has ceased, until the broker is taken back.
+	// Recovering is set from when the evidence ends until the broker counts as healthy again.
 	Recovering bool
 }
 
@@ -45,21 +46,21 @@ type Link struct {
 	Recovering bool
 }
 
-// State is the controller's verdict. It never changes once it is made. The zero value says that
-// all is well.
+// State lists the brokers and links that the controller's Detector considers impaired. It is
+// immutable. The zero value means that all are healthy.
 type State struct {
 	Controller metadata.BrokerID
 	Brokers    []Broker // sorted by id
 	Links      []Link   // sorted; includes the links of impaired brokers
-	// ReportOnly is set while karst.impaired.avoid.enable is false. The cluster then works round
-	// full and stalled disks alone.
+	// ReportOnly is set while karst.impaired.avoid.enable is false. The cluster then avoids only
+	// full and stalled disks, and merely reports other impairments.
 	ReportOnly bool
 }
 
 // AllHealthy reports whether no broker or link is impaired.
 func (s *State) AllHealthy() bool { return len(s.Brokers)+len(s.Links) == 0 }
 
-// SameImpairments reports whether two verdicts differ at most in their evidence.
+// SameImpairments reports whether two states list the same impairments, ignoring their evidence.
 func (s *State) SameImpairments(o *State) bool {
 	same := func(a, b Broker) bool { return a.ID == b.ID && a.Cause == b.Cause && a.Recovering == b.Recovering }
 	return s.ReportOnly == o.ReportOnly && slices.Equal(s.Links, o.Links) && slices.EqualFunc(s.Brokers, o.Brokers, same)

@@ -9,25 +9,26 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// fails reports whether one broker's probes of another go unanswered, as either of them says.
+// fails reports whether one broker's probes of another get no response, according to either broker.
 func (p *snapshot) fails(from, to metadata.BrokerID) bool {
 	return p.link(from, to).Silent || p.link(to, from).ReverseSilent
 }
 
 // broken reports whether a link fails in either direction. Replication needs only the direction
-// from follower to leader, but which is which changes with every election.
+// from follower to leader, but that direction can change with every election.
 func (p *snapshot) broken(x subject) bool { return p.fails(x.a, x.b) || p.fails(x.b, x.a) }
 
-// disconnected reports whether a broken link counts. The links of one fault break a second or two apart,
-// and the first alone would put the blame on its healthy end. So it waits for the others.
+// disconnected reports whether a broken link counts as evidence yet. The links affected by one
+// fault break a second or two apart, and the first alone could put the blame on its healthy end. So
+// a link counts only when neither end has another link that is undecided.
 func (p *snapshot) disconnected(x subject) bool {
 	undecided := func(id metadata.BrokerID) bool { return cached(p.undecidedOf, id, p.undecided) }
 	return p.broken(x) && (p.previous.Disconnected(x.a, x.b) || !undecided(x.a) && !undecided(x.b))
 }
 
-// undecided reports whether a broker has a link that is overdue, and will soon work or be broken.
-// A link to a broker that has just returned takes longer to count, so only a broker with a single
-// broken link waits for it.
+// undecided reports whether a broker has a link whose probe is overdue, and that will soon turn out
+// to work or to be broken. A link to a broker that has just returned takes longer to count, so only
+// a broker with a single broken link waits for it.
 func (p *snapshot) undecided(id metadata.BrokerID) bool {
 	unanswered := func(l PeerReport) bool { return l != PeerReport{} && !l.Responding }
 	overdue := func(o metadata.BrokerID) bool { return unanswered(p.link(id, o)) || unanswered(p.link(o, id)) }
@@ -40,9 +41,10 @@ func (p *snapshot) disconnectedFrom(id metadata.BrokerID, among []metadata.Broke
 	return filter(among, func(o metadata.BrokerID) bool { return p.disconnected(between(id, o)) })
 }
 
-// unreachable lists the links that are cut, and the brokers that are to blame. A link has two ends, so a
-// broker is blamed only if most of its links are cut while others work, or if it has lost a
-// controller that no voter can better.
+// unreachable lists the disconnected links, and the brokers that are to blame. Either end of a link
+// may be at fault, so a broker is blamed only if most of its links are disconnected while other
+// links work, or if it is disconnected from the controller and no voter would be a better
+// controller.
 func (p *snapshot) unreachable() (found []suspicion) {
 	count := map[metadata.BrokerID]int{}
 	for _, x := range filter(linksAmong(p.evaluated), p.disconnected) {
@@ -66,7 +68,7 @@ func (p *snapshot) unreachable() (found []suspicion) {
 	return found
 }
 
-// someLinkWorks reports whether any link between the given brokers is not cut.
+// someLinkWorks reports whether any link between the given brokers is not disconnected.
 func (p *snapshot) someLinkWorks(among []metadata.BrokerID) bool {
 	for i, id := range among {
 		if len(p.disconnectedFrom(id, among[:i])) < i {
@@ -103,15 +105,17 @@ func formatBrokers(ids []metadata.BrokerID) string {
 	return "broker " + list[0]
 }
 
-// reaches reports whether a broker says that its link to another one works in both directions. It
-// learns of a failing way back only with its next probe, so the other end's report counts too.
+// reaches reports whether a broker's link to another one works in both directions. The broker
+// learns of a failure in the reverse direction only with its next probe, so the other end's report
+// counts too.
 func (p *snapshot) reaches(from, to metadata.BrokerID) bool {
 	return from == to || p.link(from, to).Responding && !p.fails(to, from)
 }
 
-// betterController returns a voter that reaches more brokers than the controller, or as many while
-// only the controller is impaired. A broker out of the controller's reach can do no work at all, so
-// reach comes first. Each broker counts its own reach, so the role cannot go round in a circle.
+// betterController returns a voter that reaches more brokers than the controller, or as many if
+// only the controller is impaired. A broker that the controller cannot reach can do no work at all,
+// so reachability comes first. Each broker counts its own reachable peers, so the controller role
+// cannot move in a cycle.
 func (p *snapshot) betterController(s *State, impaired bool) metadata.BrokerID {
 	best := metadata.NoBroker
 	if p.ReportOnly || !impaired && len(p.disconnectedFrom(p.Self, p.evaluated)) == 0 {
@@ -126,7 +130,7 @@ func (p *snapshot) betterController(s *State, impaired bool) metadata.BrokerID {
 	}
 	top := score(p.Self, impaired)
 	candidates := p.respondingVoters(p.Self)
-	if len(candidates) == 0 { // it still leads, so the small packets of Raft pass
+	if len(candidates) == 0 { // it is still the Raft leader, so Raft's small packets get through
 		candidates = p.Voters
 	}
 	for _, id := range candidates {
@@ -141,7 +145,8 @@ func (p *snapshot) betterController(s *State, impaired bool) metadata.BrokerID {
 	return best
 }
 
-// respondingVoters returns the voters that answer a broker. Raft needs only the leader's own connections.
+// respondingVoters returns the voters that respond to a broker's probes. Raft needs only the
+// leader's own connections.
 func (p *snapshot) respondingVoters(id metadata.BrokerID) []metadata.BrokerID {
 	return filter(p.Voters, func(o metadata.BrokerID) bool { return p.link(id, o).Responding })
 }

@@ -10,9 +10,9 @@ import (
 )
 
 // Apply returns the image after the command c, which is at the given index of the Raft log. Several
-// commands may share an index. An error means that c's precondition failed, which happens on every
-// broker alike. Only the index changes then, and the delta is empty. The Ledger of transaction
-// decisions is updated for refused commands too.
+// commands may share an index. An error means that c's precondition failed, which happens
+// identically on every broker. Only the index changes then, and the delta is empty. UnsyncedTxns is
+// updated for rejected commands too.
 func (im *Image) Apply(index uint64, c Command) (*Image, Delta, error) {
 	next := *im
 	next.index = index

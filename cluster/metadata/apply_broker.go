@@ -6,21 +6,23 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// maxBrokerID bounds the broker ids that move the counter of assigned ids, so that there is room
-// for more above it.
+// maxBrokerID bounds the broker ids that advance the counter of assigned ids, so that the counter
+// has room to grow.
 const maxBrokerID = 1 << 30
 
 // registerBroker decides which roles a registering broker keeps:
 //
 //   - The same incarnation keeps everything.
-//   - A new incarnation with proof that its logs are intact stays in ISR and ELR. Partitions that it led get a new leader epoch, so
-//     clients and followers notice the restart (KIP-101).
-//   - Without proof it leaves ISR and ELR. Their former members are kept in LastKnown until a leader proposes a change. The last
-//     member stays and the partition becomes Unproven, unless that member is alone in LastKnown.
+//   - A new incarnation whose logs are verified to be complete stays in the ISR and ELR. Partitions
+//     that it led get a new leader epoch, so that clients and followers notice the restart
+//     (KIP-101).
+//   - A new incarnation with unverified logs leaves the ISR and ELR. Their former members are kept
+//     in LastKnown until a leader proposes a change. The last member stays, and the partition
+//     becomes Unverified, unless that member is the only one in LastKnown.
 //
-// Leaderless partitions then elect a leader from ISR or ELR if possible. That broker may be down: after a cluster-wide power
-// failure, brokers look alive until they register again. They are then removed one by one, and the last one finds the LastKnown
-// recorded for the first.
+// Leaderless partitions then elect a leader from the ISR or ELR if possible. That broker may be
+// down: after a cluster-wide power loss, brokers look alive until they register again. They are
+// then removed one by one, and the last one finds the LastKnown that was recorded for the first.
 
 func (im *Image) registerBroker(c RegisterBroker) (Delta, error) {
 	b := c.Broker
@@ -83,8 +85,8 @@ func (r registration) roleUpdater(topic string) func(*Partition) bool {
 	}
 }
 
-// removeFromISRAndELR removes the broker from the ISR and ELR of p, because it could not prove that
-// its log is intact. The last member of both stays.
+// removeFromISRAndELR removes the broker from the ISR and ELR of p, because its log is not verified
+// to be complete. The last member of the two lists stays.
 func (r registration) removeFromISRAndELR(p *Partition) {
 	id := r.broker.ID
 	known := p.LastKnown

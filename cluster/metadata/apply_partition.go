@@ -8,15 +8,17 @@ import (
 
 // alterPartitions applies c. These invariants hold for every partition after every command:
 //
-//  1. ISR, ELR, Adding and Removing are subsets of Replicas, in its order and without duplicates. ISR and ELR are disjoint, and so
-//     are Adding and Removing.
+//  1. ISR, ELR, Adding and Removing are subsets of Replicas, in its order and without duplicates.
+//     ISR and ELR are disjoint, and so are Adding and Removing.
 //  2. ISR and ELR are not both empty: the last replica that may have all records is never removed.
-//  3. The leader is in the ISR. Unproven implies no leader, an ISR of one and no ELR.
-//  4. Every member of ISR and ELR has all records below the high watermark. So replicas join the ELR only from the ISR, and an ISR
-//     of at least MinInsync, which lets the high watermark move, empties the ELR.
+//  3. The leader is in the ISR. Unverified implies no leader, an ISR of one and no ELR.
+//  4. Every member of ISR and ELR has all records below the high watermark. So replicas join the
+//     ELR only from the ISR, and an ISR of at least MinInsync, which lets the high watermark
+//     advance, empties the ELR.
 //
-// A fenced broker leads nothing and is in no ISR that has another member. That may be briefly untrue if the changes in FenceBroker
-// conflict with concurrent ones; the controller then decides again.
+// A fenced broker leads nothing and is in no ISR that has another member. That may be briefly
+// untrue if the changes in FenceBroker conflict with concurrent ones; the controller then decides
+// again.
 
 func (im *Image) alterPartitions(c AlterPartitions) (Delta, error) {
 	if c.Broker != NoBroker {
@@ -32,7 +34,7 @@ func (im *Image) alterPartitions(c AlterPartitions) (Delta, error) {
 }
 
 // changePartitions applies each of the changes independently. by is the proposing broker, or
-// NoBroker for the controller. The error is the reason why the first refused change was refused.
+// NoBroker for the controller. The error is that of the first rejected change.
 func (im *Image) changePartitions(by BrokerID, changes []PartitionChange) ([]TopicChange, error) {
 	var rejected error
 	var out []TopicChange
@@ -195,8 +197,8 @@ func (p *Partition) violatedInvariant(minISR int) string {
 	return ""
 }
 
-// checkLeader returns why a change of this kind may not give a partition the leader, ISR and ELR of
-// the state next. It returns "" if the change is allowed.
+// checkLeader returns why a change of this kind must not give a partition the leader, ISR and ELR
+// that next has. It returns "" if the change is allowed.
 func (im *Image) checkLeader(old, next *Partition, kind ChangeKind, by BrokerID) string {
 	if b, ok := im.Broker(next.Leader); next.Leader != NoBroker && (!ok || b.Fenced) {
 		return "the leader is fenced"
@@ -265,7 +267,7 @@ func (im *Image) unfenced(id BrokerID) bool {
 	return ok && !b.Fenced
 }
 
-// eligible reports whether a broker is usable and not draining.
+// eligible reports whether a broker is registered, unfenced and not draining.
 func (im *Image) eligible(id BrokerID) bool {
 	b, ok := im.Broker(id)
 	return ok && !b.Fenced && !b.Draining

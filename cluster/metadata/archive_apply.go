@@ -113,7 +113,7 @@ func (im *Image) isTieredAndChangedSince(t *Topic, index uint64) bool {
 }
 
 // isObjectStampedSince reports whether an object's stamp is of the current generation and not older
-// than the previous commit. Garbage collection spares such objects, because their upload may be in
+// than the previous commit. Garbage collection keeps such objects, because their upload may be in
 // progress.
 func (im *Image) isObjectStampedSince(name ObjectName, previous Stamp) bool {
 	return name.Generation == im.archives.ownership.Generation && name.Compare(previous) >= 0
@@ -172,10 +172,10 @@ func (im *Image) deletePointers(id uuid.UUID) {
 	im.archives.topics = radix.Without(im.archives.topics, id[:])
 }
 
-// clearIfTruncated clears the archive pointer of a copying partition that is truncated below the
-// archive's end, because the archive would bring the dropped records back. It refuses if a tiered
-// partition would thereby lose the records below the offset to, since archived objects cannot be
-// truncated.
+// clearIfTruncated clears the archive pointer of an ingesting partition that is truncated below the
+// archive's end, because the archive would bring the dropped records back. It returns an error if a
+// tiered partition would thereby lose the records below the offset to, since archived objects
+// cannot be truncated.
 func (e *pointerEdit) clearIfTruncated(topic string, id PartitionID, to int64) error {
 	p := e.get(id)
 	if !p.Exists() || to >= p.End {

@@ -6,7 +6,8 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// replicatedImage is an image of three brokers and 1,000 topics of 100 partitions each on all of them.
+// replicatedImage returns an image with three brokers and 1,000 topics of 100 partitions, each
+// replicated on all brokers.
 func replicatedImage(b *testing.B) *Image {
 	b.Helper()
 	im := Empty()

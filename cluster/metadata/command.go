@@ -2,41 +2,45 @@ package metadata
 
 import "github.com/karstlog/karst/internal/util/uuid"
 
-// Command is one change of the image, with its precondition. Only the types below are commands. A new type or field
-// stops older brokers, so it needs a row in features (level.go).
+// Command is one change to the image, with its precondition. Only types of this package are
+// commands. A broker of an older release stops at a command type or field that it does not know, so
+// a new one needs a row in levelFeatures (level.go).
 type Command interface{ isCommand() }
 
 // SetClusterID sets the cluster's id. Setting the same id again is no error, but a different id
 // gives a *PreconditionError.
 type SetClusterID struct{ ID uuid.UUID }
 
-// RegisterBroker puts a broker into the image or renews it; see apply_broker.go for what it keeps. A broker that was fenced and
-// registers again with the same incarnation is the same process, and is unfenced.
+// RegisterBroker adds a broker to the image, or renews its registration; see registerBroker for the
+// roles that it keeps. A fenced broker that registers again with the same incarnation is the same
+// process, and is unfenced.
 //
-// Refused with *BrokerInUseError when the id belongs to a broker that is not fenced and whose incarnation is not in Starts: another
-// process has it. Broker.ProducerIDs is not looked at.
+// The command is rejected with *BrokerInUseError if another process has the id, that is, if the
+// registered broker is not fenced and its incarnation is not in KnownIncarnations.
+// Broker.ProducerIDs is ignored.
 type RegisterBroker struct {
 	Broker Broker
-	// KnownIncarnations are the incarnations recorded in the broker's log directories: the last one that
-	// registered and all later ones, including Broker.Incarnation. If the incarnation in the image
-	// is not among them, the directories are a copy or new, and prove nothing. If Starts is empty,
-	// the broker offers no proof, and is not checked against another process with its id.
+	// KnownIncarnations are the incarnations recorded in the broker's log directories: the last one
+	// that registered and all later ones, including Broker.Incarnation. If the incarnation in the
+	// image is not among them, the directories are a copy or new, and Completeness is ignored. If
+	// the list is empty, the logs count as unverified, and the broker is not checked against
+	// another process with its id.
 	KnownIncarnations []uuid.UUID
 	Completeness      LogCompleteness
-	// Fsync says that CompletenessSynced also covers the topics for which the image sets no
+	// Fsync indicates that CompletenessSynced also covers the topics for which the image sets no
 	// karst.durability; see durability.RestrictRegistration.
 	Fsync bool
 }
 
-// LogCompleteness is what a broker's log directories prove about the completeness of their logs, provided
-// that they belong to its last registered incarnation.
+// LogCompleteness is how much of its logs a restarted broker can verify that it still has, provided
+// that its log directories belong to its last registered incarnation.
 type LogCompleteness int8
 
-// The degrees to which a restarted broker can show that its logs have lost no records.
+// The degrees to which a restarted broker can verify that its logs have lost no records.
 const (
 	CompletenessUnknown LogCompleteness = 0 // an I/O error was seen, or nothing is known
-	CompletenessSynced  LogCompleteness = 1 // synced data is intact; the machine rebooted without a clean stop
-	CompletenessFull    LogCompleteness = 2 // all data is intact: a clean stop, or no reboot since
+	CompletenessSynced  LogCompleteness = 1 // synced data is intact; the machine rebooted without a clean shutdown
+	CompletenessFull    LogCompleteness = 2 // all data is intact: a clean shutdown, or no reboot since
 )
 
 // FenceBroker fences a broker and applies Changes. It skips changes that conflict with earlier ones.
@@ -62,8 +66,9 @@ type UnregisterBroker struct {
 	Incarnation uuid.UUID // precondition
 }
 
-// ReserveBrokerID reserves a broker id for the new node that generated Request. Image.ReservedBrokerID
-// returns that id until the node registers. Repeating the request changes nothing.
+// ReserveBrokerID reserves a broker id for the new node that generated Request.
+// Image.ReservedBrokerID returns that id until the node registers. Repeating the request changes
+// nothing.
 type ReserveBrokerID struct {
 	Request uuid.UUID
 	Want    BrokerID // NoBroker: the next free one
@@ -95,8 +100,8 @@ const (
 	ChangeUnclean   ChangeKind = 2 // the leader is any replica, and records may be lost
 )
 
-// PartitionChange is the complete new state of a partition, conditional on its two epochs. LastKnown and Unproven are derived from
-// it.
+// PartitionChange is the complete new state of a partition, conditional on its two epochs.
+// LastKnown and Unverified are derived from it.
 type PartitionChange struct {
 	TopicID        uuid.UUID
 	Partition      int32
@@ -116,9 +121,10 @@ type PartitionChange struct {
 	MinInsync int32
 }
 
-// CreateTopic adds a topic. Partitions lists the replicas of each partition, the preferred leader first. The first replica that is
-// registered, not fenced and not draining leads; the ISR is all such replicas. When none is, the ISR is all replicas, since the
-// partition has no records that they could lack.
+// CreateTopic adds a topic. Partitions lists the replicas of each partition, with the preferred
+// leader first. The ISR consists of the replicas that are registered, unfenced and not draining,
+// and the first of them leads. If there is none, the ISR consists of all replicas, since the
+// partition has no records that they could be missing.
 type CreateTopic struct {
 	ID         uuid.UUID
 	Name       string
@@ -127,8 +133,8 @@ type CreateTopic struct {
 	// LeaderEpoch is the first leader epoch of all partitions. It is 0, except for imported topics,
 	// whose logs already have epochs.
 	LeaderEpoch LeaderEpoch
-	// Ingest, unless nil, creates the partitions as copies that a mirror or a restore fills. Their
-	// first epoch may then be higher.
+	// Ingest, unless nil, creates the partitions as ingesting partitions, which a mirror or a
+	// restore fills. Their first epoch may then be higher.
 	Ingest *Ingest
 }
 
@@ -140,14 +146,15 @@ type CreatePartitions struct {
 	ID    uuid.UUID
 	Count int32 // precondition
 	New   [][]BrokerID
-	// Ingest, unless nil, creates the new partitions as copies that a mirror or a restore fills. It
-	// is required if the topic already has such a partition.
+	// Ingest, unless nil, creates the new partitions as ingesting partitions, which a mirror or a
+	// restore fills. It is required if the topic already has such a partition.
 	Ingest *Ingest
 }
 
-// SetConfigs changes settings of a resource: Delete first, then Set. A change of min.insync.replicas empties the ELR of the
-// partitions it may concern: with a lower minimum the high watermark moves on without them. With CheckVersion the settings must be
-// those of ConfigVersion Version.
+// SetConfigs changes the settings of a resource: it applies Delete first, then Set. A change of
+// min.insync.replicas empties the ELR of the affected partitions, because with a lower minimum the
+// high watermark advances without the ELR members. If CheckVersion is set, the resource's
+// Image.ConfigVersion must equal Version.
 type SetConfigs struct {
 	Resource     Resource
 	Set          map[string]string

@@ -15,10 +15,11 @@ type TopicChange struct {
 	Before, After *Topic
 }
 
-// Delta is what differs between two images. Lists are in the order in which the things first changed.
+// Delta is the difference between two images. Its lists are in the order in which the items first
+// changed.
 type Delta struct {
 	Topics    []TopicChange
-	Brokers   []BrokerID // registered, changed or gone
+	Brokers   []BrokerID // registered, changed or unregistered
 	Configs   []Resource // resources whose settings changed; see also PseudoBrokers
 	ClusterID bool
 	Txns      bool // a transactional id changed
@@ -29,8 +30,8 @@ type Delta struct {
 	Ownership bool // the cluster's ownership of the object store changed
 	Restore   bool
 
-	// PseudoBrokers are the changed pseudo-brokers: resources that store revocations or the balancer's
-	// state instead of settings. Paced and Revoked interpret them.
+	// PseudoBrokers are the changed pseudo-brokers: resources that store revocations or the
+	// balancer's state instead of settings. ThrottlesChanged interprets them.
 	PseudoBrokers []Resource
 }
 
@@ -42,7 +43,7 @@ func (d *Delta) addConfig(r Resource) {
 	}
 }
 
-// ThrottlesChanged reports whether the throttle of any move (a ReassignmentThrottle) changed.
+// ThrottlesChanged reports whether any ReassignmentThrottle changed.
 func (d Delta) ThrottlesChanged() bool {
 	return slices.Contains(d.PseudoBrokers, ReassignmentThrottles)
 }
@@ -61,8 +62,9 @@ func (d Delta) Merge(next Delta) Delta {
 	return m.Take()
 }
 
-// DeltaMerger adds up deltas that follow each other. It holds one entry for each thing that changed, however often it did;
-// a topic that was created and deleted meanwhile is dropped. The zero DeltaMerger is ready.
+// DeltaMerger combines consecutive deltas. It holds one entry for each item that changed, however
+// often it did; a topic that was created and deleted meanwhile is dropped. The zero value is ready
+// to use.
 type DeltaMerger struct {
 	topics    []TopicChange // an entry whose Before and After are both nil is dropped
 	dropped   int

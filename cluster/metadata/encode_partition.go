@@ -123,7 +123,7 @@ func changesFromProto(list [][]byte) ([]PartitionChange, error) {
 }
 
 // splitChange decodes the first four fields of a change, in any order, and returns the bytes from
-// the first other field on as state. For damaged input it returns no topic id.
+// the first other field on as state. For corrupt input it returns no topic id.
 func splitChange(b []byte) (topicID []byte, numbers [3]int32, state []byte) {
 	for len(b) > 0 {
 		field, kind, tag := protowire.ConsumeTag(b)

@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// similarChanges differ from each other in one field at a time, and often in none of the state.
+// similarChanges returns changes that differ from each other in one field at a time, and often have
+// the same state.
 func similarChanges(n int) []PartitionChange {
 	r := rand.New(rand.NewPCG(1, 2))
 	number := func() int32 { return []int32{0, 1, -1, 300}[r.IntN(4)] }
@@ -35,7 +36,7 @@ func similarChanges(n int) []PartitionChange {
 	return changes
 }
 
-// Releases read and write changes with the generated code alone.
+// Earlier releases read and write changes with the generated code alone.
 func TestPartitionChangeEncodingMatchesGeneratedCode(t *testing.T) {
 	changes := similarChanges(2000)
 	encoded := changesToProto(changes)

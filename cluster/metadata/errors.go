@@ -11,19 +11,19 @@ type PreconditionError struct{ Reason string }
 
 func (e *PreconditionError) Error() string { return e.Reason }
 
-// TopicExistsError refuses to create a topic again.
+// TopicExistsError rejects the creation of a topic that already exists.
 type TopicExistsError struct{ Name string }
 
 func (e *TopicExistsError) Error() string { return fmt.Sprintf("Topic '%s' already exists.", e.Name) }
 
-// TopicCollisionError refuses a topic whose name differs from an existing one only in '.' and '_'.
+// TopicCollisionError rejects a topic whose name differs from an existing one only in '.' and '_'.
 type TopicCollisionError struct{ Name, Existing string }
 
 func (e *TopicCollisionError) Error() string {
 	return fmt.Sprintf("Topic '%s' collides with existing topic: %s", e.Name, e.Existing)
 }
 
-// TopicNameError refuses a name that no topic may have.
+// TopicNameError rejects an invalid topic name.
 type TopicNameError struct{ Name, Reason string }
 
 func (e *TopicNameError) Error() string { return fmt.Sprintf("Topic name is invalid: %s", e.Reason) }
@@ -40,7 +40,7 @@ type UnknownTopicIDError struct{ ID uuid.UUID }
 
 func (e *UnknownTopicIDError) Error() string { return fmt.Sprintf("No topic has the id %s.", e.ID) }
 
-// StaleIncarnationError refuses a command for a broker process that is not registered, or whose
+// StaleIncarnationError rejects a command for a broker process that is not registered, or whose
 // broker id a newer process has registered.
 type StaleIncarnationError struct {
 	Broker      BrokerID
@@ -59,7 +59,7 @@ func (e *UnknownBrokerError) Error() string {
 	return fmt.Sprintf("broker %d is not registered", e.Broker)
 }
 
-// BrokerInUseError refuses a broker id that another, living process has.
+// BrokerInUseError rejects a broker id that another live process is using.
 type BrokerInUseError struct{ Broker BrokerID }
 
 func (e *BrokerInUseError) Error() string {
@@ -81,8 +81,8 @@ func (e *StalePartitionError) Error() string {
 		e.Topic, e.Partition, e.Have, e.HasEpoch, e.Want, e.WantEpoch)
 }
 
-// IneligibleReplicaError refuses to take a broker into an ISR: it is fenced, draining or another incarnation (KIP-841,
-// KIP-903).
+// IneligibleReplicaError rejects adding a broker to an ISR, because it is fenced, draining or has
+// another incarnation (KIP-841, KIP-903).
 type IneligibleReplicaError struct {
 	Broker BrokerID
 	Reason string
@@ -103,8 +103,7 @@ func (e *ConfigVersionError) Error() string {
 		e.Resource.Name, e.Have, e.Want)
 }
 
-// CorruptError means that bytes which this package wrote (an entry of the log, a snapshot) are not what was written, or were
-// written by a newer release.
+// CorruptError means that a log entry or a snapshot is corrupt, or was written by a newer release.
 type CorruptError struct{ Reason string }
 
 func (e *CorruptError) Error() string { return "corrupt metadata: " + e.Reason }

@@ -17,20 +17,23 @@ const NoBroker BrokerID = -1
 // LeaderEpoch counts the leaderships of a partition. It goes into the batches that a leader writes (KIP-101).
 type LeaderEpoch int32
 
-// PartitionEpoch rises with every change of a partition. A change that is based on an older epoch
-// is refused.
+// PartitionEpoch increases with every change of a partition. A change that is based on an older
+// epoch is rejected.
 type PartitionEpoch int32
 
-// Image is the state of the cluster after the command at Index. It is immutable, so any number of readers may hold it. A change
-// copies only the path to what changed (persistent radix trees).
+// Image is the state of the cluster after the command at Index. It is immutable, so any number of
+// readers may hold it. It uses persistent radix trees, so a change copies only the path to what
+// changed.
 //
 // Invariants:
 //
 //  1. topics and topicIDs hold the same topics.
-//  2. near holds one entry for each topic whose name has a '.' or '_', keyed by the name with '_' for '.'.
-//  3. checksum is the XOR of the hashes of all items (see checksum.go), independent of the order of changes.
-//  4. brokers is sorted by id, allotted by request.
-//  5. each partition keeps the invariants listed at alterPartitions.
+//  2. collisions holds one entry for each topic whose name has a '.' or '_', keyed by the name with
+//     '_' for '.'.
+//  3. checksum is the XOR of the hashes of all items (see checksum.go), independent of the order of
+//     changes.
+//  4. brokers is sorted by id, and reservations by request.
+//  5. Each partition keeps the invariants listed at alterPartitions.
 type Image struct {
 	index           uint64
 	clusterID       uuid.UUID
@@ -55,7 +58,7 @@ type Image struct {
 	ingests         ingestHistory
 }
 
-// Topic is one topic. It never changes; a change of the topic is another Topic.
+// Topic is one topic. It is immutable; a change creates a new Topic.
 type Topic struct {
 	ID         uuid.UUID
 	Name       string
@@ -72,20 +75,20 @@ type Partition struct {
 	ELR            []BrokerID
 	Adding         []BrokerID // part of Replicas while a reassignment runs (KIP-455)
 	Removing       []BrokerID
-	Leader         BrokerID // NoBroker when nobody may lead
+	Leader         BrokerID // NoBroker if no replica may lead
 	LeaderEpoch    LeaderEpoch
 	PartitionEpoch PartitionEpoch
 
-	// LastKnown is ISR plus ELR at the time when the first of them restarted without proof that its log is intact. A leader's first
-	// proposal clears it.
+	// LastKnown holds the members of the ISR and ELR at the time when the first of them restarted
+	// with a log that is not verified to be complete. A leader's first proposal clears it.
 	LastKnown []BrokerID
-	// Unverified says that the last member of the ISR and ELR has also restarted without proof that
-	// its log is intact. It stays in the ISR, but leads only if it has the longest log of all of
-	// LastKnown (see ChangeRecovered).
+	// Unverified indicates that the last member of the ISR and ELR has also restarted with a log
+	// that is not verified to be complete. It stays in the ISR, but leads only if it has the
+	// longest log among LastKnown (see ChangeRecovered).
 	Unverified bool
 
-	// Ingest is set while a mirror or a restore controls the partition, and producers may not
-	// write to it; see ingest.go.
+	// Ingest is set while a mirror or a restore controls the partition, and producers may not write
+	// to it; see ingest.go.
 	Ingest *Ingest
 	Rewind Rewind
 }
@@ -93,20 +96,20 @@ type Partition struct {
 // Broker is a registered broker.
 type Broker struct {
 	ID          BrokerID
-	Incarnation uuid.UUID // one start of the process
+	Incarnation uuid.UUID // identifies one run of the process
 	Rack        string
 	Endpoints   []Endpoint
-	Fenced      bool   // registered but not to be used: leads nothing, not shown to clients
-	Draining    bool   // about to leave: joins no ISR, gets no replicas. The next incarnation is not draining
-	ClusterAddr string // host:port where brokers talk among themselves; empty when it has none
-	RaftServer  string // its server id in the quorum; empty when it takes no part
+	Fenced      bool   // registered, but leads nothing and is not shown to clients
+	Draining    bool   // about to leave: joins no ISR and gets no replicas; cleared by a restart
+	ClusterAddr string // host:port of its cluster port; empty if it has none
+	RaftServer  string // its server id in the Raft quorum; empty if it is not a member
 
 	// ProducerIDs is the last block of producer ids that this incarnation was given. Apply fills
 	// it.
 	ProducerIDs ProducerIDBlock
 }
 
-// Endpoint is a listener as clients reach it.
+// Endpoint is a listener's advertised address.
 type Endpoint struct {
 	Name     string // of the listener
 	Host     string
@@ -114,14 +117,15 @@ type Endpoint struct {
 	Security string // PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL
 }
 
-// ProducerIDBlock is a range of producer ids that one broker may hand out. No id is ever part of
-// two blocks.
+// ProducerIDBlock is a range of producer ids that one broker may assign. No id is ever part of two
+// blocks.
 type ProducerIDBlock struct {
 	First int64
-	Count int32 // 0: none was allotted
+	Count int32 // 0: no block was allocated
 }
 
-// ResourceType says what a set of settings belongs to, with Kafka's numbers (ConfigResource.Type).
+// ResourceType is the kind of entity that settings belong to, with Kafka's numbers
+// (ConfigResource.Type).
 type ResourceType int8
 
 // The resources that have settings.
@@ -139,20 +143,20 @@ type Resource struct {
 	Name string
 }
 
-// readConfigSet is the settings of one resource. Version is the index at which they changed last.
+// configSet holds the settings of one resource. version is the index at which they last changed.
 type configSet struct {
 	resource Resource
 	values   map[string]string
 	version  uint64
 }
 
-// Empty is the image before the first command.
+// Empty returns the image before the first command.
 func Empty() *Image { return &Image{security: &Security{}} }
 
 // Index is the Raft index of the last command this image has seen.
 func (im *Image) Index() uint64 { return im.index }
 
-// ClusterID is zero until the cluster has formed.
+// ClusterID returns the cluster's id, which is zero until the cluster has been bootstrapped.
 func (im *Image) ClusterID() uuid.UUID { return im.clusterID }
 
 // Checksum is the same on every broker that has an image of this index.
@@ -164,7 +168,7 @@ func (im *Image) Topic(name string) (*Topic, bool) { return radix.Get(im.topics,
 // TopicByID finds a topic by its id.
 func (im *Image) TopicByID(id uuid.UUID) (*Topic, bool) { return radix.Get(im.topicIDs, id[:]) }
 
-// Topics walks all topics in the order of their names.
+// Topics iterates over all topics in the order of their names.
 func (im *Image) Topics() iter.Seq[*Topic] { return radix.Values(im.topics) }
 
 // TopicCount is the number of topics.
@@ -173,7 +177,7 @@ func (im *Image) TopicCount() int { return radix.Len(im.topics) }
 // PartitionCount is the number of partitions of all topics.
 func (im *Image) PartitionCount() int { return im.partitionCount }
 
-// NextProducerID is the first producer id that no broker was given.
+// NextProducerID returns the first producer id that has not been allocated to a broker.
 func (im *Image) NextProducerID() int64 { return im.nextProducerID }
 
 // Broker finds a registered broker.
@@ -189,7 +193,7 @@ func (im *Image) findBroker(id BrokerID) (int, bool) {
 	return slices.BinarySearchFunc(im.brokers, id, func(b *Broker, id BrokerID) int { return int(b.ID) - int(id) })
 }
 
-// Brokers are all registered brokers by id. Do not modify.
+// Brokers returns all registered brokers, sorted by id. Do not modify.
 func (im *Image) Brokers() []*Broker { return im.brokers }
 
 // Configs are the explicit settings of a resource; nil when there are none. Do not modify.
@@ -228,7 +232,7 @@ func (r Resource) isPseudoBroker() bool {
 }
 
 // CollidingTopic finds the topic whose name equals the given one if '.' and '_' count as the same
-// character. Kafka refuses two such topics, because their metrics would have the same names.
+// character. Kafka does not allow two such topics, because their metrics would have the same names.
 func (im *Image) CollidingTopic(name string) (string, bool) {
 	if key, special := topicCollisionKey(name); special {
 		return radix.Get(im.collisions, key)

@@ -2,10 +2,11 @@ package metadata
 
 import "maps"
 
-// The methods in this file make images that no command could make. Such an image is for a copy that
-// leaves the cluster, as in a backup. It has a valid checksum, and no command is applied to it.
+// The methods in this file create images that no command could produce. Such an image is exported
+// from the cluster, for example to a backup. It has a valid checksum, and no command is applied to
+// it.
 
-// WithoutSettings returns an image in which the resource lacks the named settings.
+// WithoutSettings returns an image in which the resource does not have the named settings.
 func (im *Image) WithoutSettings(r Resource, names []string) *Image {
 	next, values := *im, maps.Clone(im.Configs(r))
 	for _, name := range names {

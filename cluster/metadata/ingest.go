@@ -6,110 +6,118 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// A copying partition takes its batches from a source outside the cluster, with their offsets and
-// leader epochs, instead of from producers. It is a role of the partition: followers and consumers
-// work as always, and the log's end is the progress. This package does not know the source.
+// An ingesting partition gets its batches from a mirror's source, a backup or retained logs instead
+// of from producers, and keeps their offsets and leader epochs. Ingesting is a state of the
+// partition: followers and consumers work as usual, and the log end offset records the progress.
+// This package knows nothing about the source.
 //
-// Two things of the source can collide with ours. Its leader epochs are in the log, so the
-// partition's epoch stays above them. Its producer ids are in the log, and both clusters count from
-// 0, so the first copy moves this cluster's counter far away.
+// Two kinds of numbers in the ingested batches can collide with local ones. They carry the source's
+// leader epochs, so the partition's epoch is kept above those. They also carry the source's
+// producer ids, and both clusters count from 0, so the cluster's first ingest advances its producer
+// id counter far ahead.
 
-// IngestPhase says what a copying partition does, and what its producers are told.
+// IngestPhase determines whether an ingesting partition accepts batches from its source, and which
+// error its producers get.
 type IngestPhase int8
 
 // The phases of a partition that a mirror or a restore fills. Their values are stored.
 const (
-	// IngestRunning accepts copied batches, and refuses producers with an error that they do not
-	// retry.
+	// IngestRunning accepts batches from the source, and rejects producers with a non-retriable
+	// error.
 	IngestRunning IngestPhase = 1
-	// IngestDraining accepts copied batches and gives producers a retriable error, because the copy
-	// is about to end.
+	// IngestDraining accepts batches from the source, and gives producers a retriable error,
+	// because the ingest is about to end.
 	IngestDraining IngestPhase = 2
 	// IngestEnding accepts no more batches. The leader appends the closing transaction markers and
 	// proposes ClearIngest.
 	IngestEnding IngestPhase = 3
-	// IngestReadOnly refuses producers and copies nothing. Its log is local, so the transactions in it
-	// still get their markers.
+	// IngestReadOnly rejects producers and ingests nothing. The log is local, so the transactions
+	// in it still get their markers.
 	IngestReadOnly IngestPhase = 4
 )
 
-// Ingest is the state of a copying partition. It is shared between images: do not modify.
+// Ingest is the state of an ingesting partition. It is shared between images: do not modify.
 type Ingest struct {
 	Phase IngestPhase
-	// Owner names what runs the copy, such as `mirror "old"`. It appears in the errors that
+	// Owner names what runs the ingest, such as `mirror "old"`. It appears in the errors that
 	// producers get.
 	Owner string
 	// HoldRetention suspends retention and compaction in the partition.
 	HoldRetention bool
-	// LocalIDsBelow is the producer id counter before the cluster's first copy. A copied id below it
-	// may also belong to a local producer. Apply fills it.
+	// LocalIDsBelow is the value of the producer id counter before the cluster's first ingest. An
+	// ingested producer id below it may also belong to a local producer. Apply fills it.
 	LocalIDsBelow int64
 }
 
-// AcceptsBatches reports whether the leader may append copied batches. c may be nil.
+// AcceptsBatches reports whether the leader may append batches from the source. c may be nil.
 func (c *Ingest) AcceptsBatches() bool {
 	return c != nil && (c.Phase == IngestRunning || c.Phase == IngestDraining)
 }
 
-// SourceOwnsLog reports whether the log's offsets and transactions are still the source's. c may be nil.
+// SourceOwnsLog reports whether the log's offsets and transactions still belong to the source. c
+// may be nil.
 func (c *Ingest) SourceOwnsLog() bool { return c != nil && c.Phase != IngestReadOnly }
 
-// Ending reports whether the copy is in IngestEnding, in which the leader writes its closing
+// Ending reports whether the phase is IngestEnding, in which the leader writes its closing
 // transaction markers. c may be nil.
 func (c *Ingest) Ending() bool { return c != nil && c.Phase == IngestEnding }
 
-// Rewind records the last time that a copying partition was truncated in order to copy again.
-// Leader epochs cannot show that to a replica, because the source may use the same ones for other
-// records. So each replica truncates by this record before it leads or follows, however late it
-// returns. The record therefore outlives the copy. The zero Rewind means never.
+// Rewind records the last time that an ingesting partition was truncated in order to ingest records
+// again. A replica cannot detect that from leader epochs, because the source may use the same
+// epochs for different records. So each replica truncates its log according to this record before
+// it leads or follows, however late it returns. The record is therefore kept after the ingest has
+// ended. The zero Rewind means that there was no truncation.
 type Rewind struct {
 	Epoch LeaderEpoch // the first leader epoch after the truncation
 	// Previous is the Epoch of the previous truncation, or 0. A replica that has missed that
 	// truncation too empties its log.
 	Previous LeaderEpoch
-	To       int64 // the records from here on are gone; 0: the log begins anew
+	To       int64 // the records from this offset on are removed; 0: the whole log
 }
 
-// IngestStep is one kind of IngestChange.
+// IngestStep is the kind of an IngestChange.
 type IngestStep int8
 
-// The kinds of change to a copying partition. Their values are stored.
+// The kinds of change to an ingesting partition. Their values are stored.
 const (
-	// BeginIngest makes a partition a copying partition, in a new leader epoch above SourceEpoch. It
-	// is refused while another mirror or restore fills the partition, or while a copy is ending.
+	// BeginIngest makes a partition an ingesting partition, in a new leader epoch above
+	// SourceEpoch. It is rejected while another mirror or restore fills the partition, or while an
+	// ingest is ending.
 	BeginIngest IngestStep = 1
-	// UpdateIngest replaces the partition's copy state with IngestChange.Ingest. It skips a partition
-	// whose copy is ending or has ended.
+	// UpdateIngest replaces the partition's ingest state with IngestChange.Ingest. It skips a
+	// partition whose ingest is ending or has ended.
 	UpdateIngest IngestStep = 2
 	// RaiseEpoch lifts the leader epoch to SourceEpoch + EpochLead, unless it is above SourceEpoch.
 	RaiseEpoch IngestStep = 3
 	// EndIngest puts a partition into IngestEnding, in a leader epoch at least EpochGap above both
-	// SourceEpoch and the current epoch. A partition in IngestReadOnly accepts producers at once.
+	// SourceEpoch and the current epoch. A partition in IngestReadOnly accepts producers
+	// immediately.
 	EndIngest IngestStep = 4
 	// ClearIngest lets producers write to a partition in IngestEnding, provided that its leader epoch
 	// is still LeaderEpoch.
 	ClearIngest IngestStep = 5
-	// RewindIngest truncates the partition to the offset To, and shrinks the ISR to the leader. It is
-	// refused unless the partition has a leader, and its leader epoch is still LeaderEpoch.
+	// RewindIngest truncates the partition to the offset To, and shrinks the ISR to the leader. It
+	// is rejected unless the partition has a leader, and its leader epoch is still LeaderEpoch.
 	RewindIngest IngestStep = 6
 )
 
 const (
-	// EpochLead is how far a copying partition's epoch is put ahead of the source's, so that few of
-	// the source's elections need a command.
+	// EpochLead is how far an ingesting partition's leader epoch is raised above the source's, so
+	// that few of the source's elections need a command.
 	EpochLead LeaderEpoch = 100
-	// EpochGap separates the epochs of local records from those that the source goes on to use.
+	// EpochGap separates the leader epochs of local records from those that the source will use
+	// later.
 	EpochGap LeaderEpoch = 10_000
-	// MaxSourceEpoch is the highest leader epoch that can be copied. It leaves room in an int32 for
-	// EpochGap and for later elections.
+	// MaxSourceEpoch is the highest leader epoch that can be ingested. It leaves room in an int32
+	// for EpochGap and for later elections.
 	MaxSourceEpoch LeaderEpoch = 2_000_000_000
 )
 
-// AllPartitions as IngestChange.Partition stands for each partition of the topic.
+// AllPartitions as IngestChange.Partition selects every partition of the topic.
 const AllPartitions int32 = -1
 
-// IngestChange is one change to the copy state of a partition. The comment of each IngestStep says
-// which of the other fields apply.
+// IngestChange is one change to the ingest state of a partition. The comment of each IngestStep
+// names the other fields that apply.
 type IngestChange struct {
 	TopicID     uuid.UUID
 	Partition   int32
@@ -120,14 +128,14 @@ type IngestChange struct {
 	To          int64
 }
 
-// AlterIngest applies its changes in order. A refused BeginIngest or RewindIngest fails the whole
-// command. The other steps skip a partition that is gone or no longer in the expected state, so
+// AlterIngest applies its changes in order. A rejected BeginIngest or RewindIngest fails the whole
+// command. The other steps skip a partition that is deleted or no longer in the expected state, so
 // they can be repeated.
 type AlterIngest struct{ Changes []IngestChange }
 
 func (AlterIngest) isCommand() {}
 
-// IngestingError refuses a change to a partition that a mirror or a restore is filling.
+// IngestingError rejects a change to a partition that a mirror or a restore is filling.
 type IngestingError struct {
 	Topic  string
 	Ingest Ingest
@@ -140,7 +148,7 @@ func (e *IngestingError) Error() string {
 	return fmt.Sprintf("topic %s is read-only while %s copies it", e.Topic, e.Ingest.Owner)
 }
 
-// IngestOf returns the state of the topic's first copying partition, or nil if it has none.
+// IngestOf returns the state of the topic's first ingesting partition, or nil if it has none.
 func IngestOf(t *Topic) *Ingest {
 	for i := range t.Partitions {
 		if c := t.Partitions[i].Ingest; c != nil {
@@ -150,7 +158,7 @@ func IngestOf(t *Topic) *Ingest {
 	return nil
 }
 
-// usesIngest reports whether a command uses the feature IngestFeature.
+// usesIngest reports whether a command uses IngestFeature.
 func usesIngest(c Command) bool {
 	switch c := c.(type) {
 	case CreateTopic:
@@ -164,11 +172,11 @@ func usesIngest(c Command) bool {
 }
 
 // ingestHistory is what the cluster must remember from past mirrors and restores. It is zero until
-// the first partition is copied.
+// the first ingest.
 type ingestHistory struct {
-	localIDsBelow int64 // see Copy.LocalIDsBelow
+	localIDsBelow int64 // see Ingest.LocalIDsBelow
 	// deletedEpoch is the highest leader epoch of the topics deleted since the cluster's first
-	// copy. A copy can bring a deleted topic's id back, and neither brokers nor clients accept a
-	// lower epoch under the same id.
+	// ingest. An ingest can recreate a deleted topic with the same id, and neither brokers nor
+	// clients accept a lower epoch under that id.
 	deletedEpoch LeaderEpoch
 }

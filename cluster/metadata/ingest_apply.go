@@ -6,18 +6,18 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// The first copy moves the producer id counter to a multiple of idStride between minMovedID and
-// maxMovedID. Tools that read ids as JSON numbers are exact up to maxMovedID.
+// The first ingest advances the producer id counter to a multiple of idStride between minMovedID
+// and maxMovedID. Tools that read ids as JSON numbers are exact up to maxMovedID.
 const (
 	idStride   = 1 << 32
 	minMovedID = 1 << 40
 	maxMovedID = 1 << 53
 )
 
-// enableIngest records that the cluster uses copying partitions. The first time, it
-// moves the producer id counter far ahead, so that local producer ids do not collide with copied
-// ones. The image's checksum serves as the random number: it covers random ids, and is the same on
-// every broker. Brokers drop their blocks of producer ids when they see the jump.
+// enableIngest records that the cluster uses ingesting partitions. The first time, it advances the
+// producer id counter far ahead, so that local producer ids do not collide with ingested ones. The
+// image's checksum serves as the random number: it covers random ids, and is the same on every
+// broker. Brokers drop their blocks of producer ids when they see the jump.
 func (im *Image) enableIngest() Delta {
 	if im.security.InUse(IngestFeature) {
 		return Delta{}
@@ -50,9 +50,9 @@ func (im *Image) recordDeletedTopicEpoch(t *Topic) {
 	im.setIngestHistory(h)
 }
 
-// markNewPartitionsIngesting gives new partitions the copy state c, unless c is nil. Their replicas
-// begin by truncating (see Rewind), because a broker that was down may still have a log of a
-// deleted topic with the same id.
+// markNewPartitionsIngesting gives new partitions the ingest state c, unless c is nil. Their
+// replicas begin by truncating (see Rewind), because a broker that was down may still have a log of
+// a deleted topic with the same id.
 func (im *Image) markNewPartitionsIngesting(partitions []Partition, c *Ingest) (Delta, error) {
 	if c == nil {
 		return Delta{}, nil
@@ -133,7 +133,7 @@ func (im *Image) alterIngest(c AlterIngest) (Delta, error) {
 	return d, nil
 }
 
-// applyToPartition returns the partition p after the change. state is c.Copy as the image stores
+// applyToPartition returns the partition p after the change. state is c.Ingest as the image stores
 // it.
 func (c *IngestChange) applyToPartition(im *Image, topic string, p Partition, state *Ingest) (Partition, error) {
 	now := p.Ingest
@@ -168,21 +168,21 @@ func (c *IngestChange) applyToPartition(im *Image, topic string, p Partition, st
 	return p, nil
 }
 
-// canSwitchWithinEpoch reports whether a partition can change between two copy states without a new
-// leader epoch.
+// canSwitchWithinEpoch reports whether a partition can change between two ingest states without a
+// new leader epoch.
 func canSwitchWithinEpoch(a, b *Ingest) bool {
 	return a.AcceptsBatches() && b.AcceptsBatches() || a.Phase == IngestReadOnly && b.Phase == IngestReadOnly
 }
 
-// EpochJumpAtIngestEnd returns by how much the leader epoch rises when a copy ends. The gap differs
-// between clusters, so that two copies of one source share no later epoch, and one of them can then
-// copy the other.
+// EpochJumpAtIngestEnd returns by how much the leader epoch rises when an ingest ends. The jump
+// differs between clusters, so that two clusters that mirrored the same source share no later
+// epoch, and one of them can then mirror the other.
 func (im *Image) EpochJumpAtIngestEnd() LeaderEpoch {
 	return EpochGap + EpochLead*LeaderEpoch(sumClusterID(im.clusterID)%1000)
 }
 
-// applyBeginIngest returns p after BeginIngest. It always raises the leader epoch, so that the log
-// refuses a producer's append that is in progress.
+// applyBeginIngest returns p after BeginIngest. A new ingest always raises the leader epoch, so
+// that the log rejects a producer's append that is in progress.
 func (c *IngestChange) applyBeginIngest(topic string, p Partition, state *Ingest) (Partition, error) {
 	switch now := p.Ingest; {
 	case !canSwitchWithinEpoch(state, state):

@@ -2,7 +2,7 @@ package metadata
 
 import "fmt"
 
-// Until a partition is first copied, nothing in this file adds to a snapshot or changes a checksum,
+// Until the cluster's first ingest, nothing in this file adds to a snapshot or changes a checksum,
 // so the snapshots of older releases keep their checksums.
 
 func (h ingestHistory) sum() uint64 {
@@ -15,7 +15,7 @@ func (h ingestHistory) sum() uint64 {
 	return s.sum()
 }
 
-// addIngestState adds a partition's copy state and its last truncation (Rewind) to the hash.
+// addIngestState adds a partition's ingest state and its last truncation (Rewind) to the hash.
 func (h *hasher) addIngestState(p *Partition) {
 	if c := p.Ingest; c != nil {
 		h.addUint(13, uint64(c.Phase))
@@ -78,8 +78,8 @@ func alterIngestFromProto(p *PbAlterCopies) (Command, error) {
 	return c, rejectUnknownFields(p)
 }
 
-// readIngestState reads a partition's copy state from a snapshot. If it equals that of the previous
-// partition, the two share it.
+// readIngestState reads a partition's ingest state from a snapshot. If it equals that of the
+// previous partition, the two share it.
 func (s *snapshotReader) readIngestState(t *Topic, i int, x *PbPartition) error {
 	p := &t.Partitions[i]
 	p.Rewind = Rewind{LeaderEpoch(x.GetRewindEpoch()), LeaderEpoch(x.GetRewindPrevious()), x.GetRewindTo()}

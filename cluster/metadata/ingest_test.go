@@ -36,7 +36,8 @@ var (
 	running  = Ingest{Phase: IngestRunning, Owner: "a test"}
 )
 
-// ingestFixture has two brokers, the local topic "t", and the copy "c" with two partitions.
+// ingestFixture has two brokers, the local topic "t", and the ingesting topic "c" with two
+// partitions.
 type ingestFixture struct{ *txnFixture }
 
 func newIngestFixture(t *testing.T) ingestFixture {

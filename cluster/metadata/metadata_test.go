@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// commands holds one of each, with every field set.
+// commands returns one command of each type, with every field set.
 func commands() []Command {
 	id, incarnation := uuid.UUID{1, 2, 3}, uuid.UUID{9}
 	return []Command{
@@ -79,7 +79,8 @@ func TestLogEntriesCanBeConcatenated(t *testing.T) {
 	}
 }
 
-// TestStoredFormatIsStable holds the bytes of the log and of snapshots: what one release wrote, the next ones must read.
+// TestStoredFormatIsStable pins the bytes of the log and of snapshots, because later releases must
+// read what this one writes.
 func TestStoredFormatIsStable(t *testing.T) {
 	im := Empty()
 	var snapshots bytes.Buffer
@@ -163,7 +164,8 @@ func TestSnapshotWithInvalidTopicNamesIsRejected(t *testing.T) {
 	}
 }
 
-// genCommand draws commands that often fit the image: few ids, names and brokers.
+// genCommand draws commands that are often valid for the image, because it uses few ids, names and
+// brokers.
 func genCommand(t *rapid.T) Command {
 	id := func(max byte) uuid.UUID { return uuid.UUID{15: rapid.ByteRange(0, max).Draw(t, "id")} }
 	brokers := rapid.SliceOfN(rapid.Map(rapid.Int32Range(0, 4), func(n int32) BrokerID { return BrokerID(n) }), 0, 3)
@@ -215,7 +217,7 @@ func genCommand(t *rapid.T) Command {
 	return AllocateProducerIDs{BrokerID(rapid.Int32Range(0, 4).Draw(t, "broker")), id(2), rapid.Int32Range(-1, 5).Draw(t, "count")}
 }
 
-// genChange draws changes that fit now and then.
+// genChange draws partition changes that are sometimes valid.
 func genChange(t *rapid.T) PartitionChange {
 	brokers := rapid.SliceOfNDistinct(rapid.Map(rapid.Int32Range(0, 4), func(n int32) BrokerID { return BrokerID(n) }), 0, 3, rapid.ID)
 	c := PartitionChange{
@@ -231,7 +233,8 @@ func genChange(t *rapid.T) PartitionChange {
 	return c
 }
 
-// checkPartitions holds all partitions against the rules that need no bar.
+// checkPartitions checks all partitions against the invariants that do not depend on the minimum
+// ISR.
 func checkPartitions(t *rapid.T, im *Image) {
 	for topic := range im.Topics() {
 		for i := range topic.Partitions {
@@ -252,8 +255,9 @@ func checkPartitions(t *rapid.T, im *Image) {
 	}
 }
 
-// TestRandomCommandsApplyDeterministically: the running sum is the sum over everything, deltas add up to the difference, snapshots lose
-// nothing, and a second replay leads to the same.
+// TestRandomCommandsApplyDeterministically checks that the incremental checksum equals the full
+// one, that merged deltas equal the difference between images, that snapshots lose nothing, and
+// that a second replay gives the same image.
 func TestRandomCommandsApplyDeterministically(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		cs := rapid.SliceOfN(rapid.Custom(genCommand), 0, 60).Draw(t, "commands")
@@ -292,7 +296,8 @@ func TestRandomCommandsApplyDeterministically(t *testing.T) {
 	})
 }
 
-// checkMerged: whatever differs is in the merged delta, with the right ends.
+// checkMerged checks that the merged delta has every difference between the images, with the right
+// states before and after.
 func checkMerged(t *rapid.T, from, to *Image, merged Delta) {
 	named := map[uuid.UUID]TopicChange{}
 	for _, c := range merged.Topics {
@@ -411,7 +416,7 @@ func FuzzTopicName(f *testing.F) {
 	})
 }
 
-// largeImage is an image of 1,000 topics of 100 partitions each.
+// largeImage returns an image of 1,000 topics of 100 partitions each.
 func largeImage(b *testing.B) *Image {
 	b.Helper()
 	im, _, err := Empty().Apply(1, RegisterBroker{Broker: Broker{ID: 1, Incarnation: uuid.UUID{1}}})

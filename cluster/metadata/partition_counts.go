@@ -1,7 +1,7 @@
 package metadata
 
-// UnderReplicated reports whether fewer replicas are in sync than the partition had before a move.
-// As in Kafka, a replica that a move is still adding is no reason for an alert.
+// UnderReplicated reports whether fewer replicas are in sync than the partition had before a
+// running reassignment. As in Kafka, a replica that a reassignment is still adding does not count.
 func (p *Partition) UnderReplicated() bool { return len(p.ISR) < len(p.Replicas)-len(p.Adding) }
 
 // PartitionCounts counts partitions by their condition. One partition may be in several counts.

@@ -6,27 +6,32 @@ import (
 	"time"
 )
 
-// Metadata that was restored from a disk, or taken from a broker that was behind, has forgotten
-// which leader epochs, producer ids and producer epochs it gave out last. Logs and clients still
-// have them, and replication and deduplication take them for unique. So a recovery leaves them all
-// behind. No command can do that: the image is changed offline, and written as a snapshot.
+// Metadata that was restored from a disk, or taken from a broker that was behind, is missing the
+// leader epochs, producer ids and producer epochs that the cluster assigned last. Logs and clients
+// still have them, and replication and deduplication assume that they are unique. So a recovery
+// skips far past all of them. No command can do that: the image is changed offline, and written as
+// a snapshot.
 
 const (
-	// MinRecoveryEpochJump is the least by which a recovery raises every leader epoch. It is several times what
-	// the end of a copy adds, which the metadata may have forgotten too.
+	// MinRecoveryEpochJump is the least by which a recovery raises every leader epoch. It is
+	// several times the jump at the end of an ingest, which may also have been lost in the metadata
+	// rollback.
 	MinRecoveryEpochJump LeaderEpoch = 500_000
 	// idsPerEpoch is how many producer ids a recovery skips for each leader epoch.
 	idsPerEpoch = 100_000
-	// maxRecoveryAge is the highest age of metadata for which the clock is believed.
+	// maxRecoveryAge is the highest plausible age of metadata. A higher age means that the clock is
+	// wrong.
 	maxRecoveryAge = 5 * 365 * 24 * time.Hour
 )
 
-// RecoveryEpochJump returns by how much a recovery raises the leader epochs of metadata of the given age.
+// RecoveryEpochJump returns by how much a recovery raises the leader epochs of metadata of the
+// given age.
 //
-// The same disks may be recovered twice, and then only the clock knows of the first time. So the
-// jump grows with the age, faster than a partition changes its leader: by 17 a second after a day,
-// and by about 1 after a year. A straight line that steep would use up an int32. If the age shows a
-// wrong clock, random, from 0 to 1, takes its place.
+// The same disks may be recovered twice, and only the clock then distinguishes the second recovery
+// from the first. So the jump grows with the age, faster than a partition changes its leader: by 17
+// a second after a day, and by about 1 after a year. Linear growth that steep would overflow an
+// int32. If the age is implausible because the clock is wrong, one is derived from random, which is
+// between 0 and 1.
 func RecoveryEpochJump(age time.Duration, random float64) LeaderEpoch {
 	if age <= 0 || age > maxRecoveryAge {
 		age = time.Duration(random * float64(30*24*time.Hour))
@@ -34,8 +39,8 @@ func RecoveryEpochJump(age time.Duration, random float64) LeaderEpoch {
 	return MinRecoveryEpochJump + LeaderEpoch(10_000*math.Sqrt(age.Seconds()))
 }
 
-// Recovered returns the image with which a cluster goes on after a recovery. The cluster also gives
-// up its object store, in which there may be newer records.
+// Recovered returns the image with which a cluster continues after a recovery. The cluster also
+// releases its ownership of the object store, which may have newer records.
 func (im *Image) Recovered(jump LeaderEpoch) (*Image, error) {
 	next := *im
 	next.releaseStoreOwnership()
@@ -59,7 +64,7 @@ func (im *Image) Recovered(jump LeaderEpoch) (*Image, error) {
 	return &next, nil
 }
 
-// takeProducerIDs moves the counter of producer ids, and returns the first id that it has passed.
+// takeProducerIDs advances the producer id counter by n, and returns the first of those ids.
 func (im *Image) takeProducerIDs(n int64) int64 {
 	first := im.nextProducerID
 	im.nextProducerID += n
@@ -69,9 +74,9 @@ func (im *Image) takeProducerIDs(n int64) int64 {
 
 // fenceAllTxns gives every transactional id a new producer id, which fences its producer.
 //
-// A log may be several transactions ahead of the image, so the coordinator must not end what is open
-// there. What the image knows of an unfinished transaction goes into the Ledger, where the leaders of
-// its partitions find it.
+// A log may be several transactions ahead of the image, so the coordinator must not end the
+// transaction that is open there. What the image knows about an unfinished transaction goes into
+// UnsyncedTxns, where the leaders of its partitions find it.
 func (im *Image) fenceAllTxns() {
 	for t := range im.Txns() {
 		if t.State == TxnOngoing {

@@ -16,8 +16,8 @@ func VoterCount(n int) int {
 // given numbers of replicas. configured is min.insync.replicas, or 0 if it is not set anywhere.
 //
 // The default is 2 with three or more replicas, and otherwise 1. During a reassignment, the smaller
-// of the original and the target replication factor applies, so a move neither blocks a partition
-// with two replicas nor weakens one with three.
+// of the original and the target replication factor applies, so the reassignment neither blocks a
+// partition with two replicas nor weakens one with three.
 func MinISR(configured, replicas, adding, removing int) int {
 	if configured == 0 && replicas-max(adding, removing) >= 3 {
 		return 2

@@ -2,8 +2,8 @@ package metadata
 
 import "github.com/karstlog/karst/internal/util/uuid"
 
-// sampleImage is an image of three brokers with something in every field: eligible replicas, a reassignment, a partition that
-// waits for those who are last known to have everything, a broker id allotted.
+// sampleImage returns an image of three brokers with a value in every field: an ELR, a
+// reassignment, a partition that waits for its last known replicas, and a reserved broker id.
 func sampleImage() *Image {
 	im := Empty()
 	for i, c := range []Command{

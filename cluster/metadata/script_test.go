@@ -16,13 +16,14 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// TestScripts runs the specification in testdata. After each script the log is replayed and must lead to the same sum;
-// so must a snapshot taken in its middle and the rest of the log.
+// TestScripts runs the specification in testdata. After each script, replaying the log must give
+// the same checksum, and so must loading a snapshot from the middle of the log and replaying the
+// rest.
 //
 // Only the leader can add a replica to the ISR; its broker epoch must match, and it must not be
 // fenced or draining. The last possibly complete replica is never removed; if none is known to be
-// complete, the longest log leads. A restarted broker stays in its ISRs only if it proves that its
-// logs are intact. Decisions based on stale metadata have no effect.
+// complete, the longest log leads. A restarted broker stays in its ISRs only if its logs are
+// verified to be complete. Decisions based on stale metadata have no effect.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := &script{im: Empty()}

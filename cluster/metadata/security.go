@@ -82,7 +82,7 @@ func (t SecurityTable[T]) Get(key T) (T, bool) {
 	return found, ok
 }
 
-// All walks the records in the order of their keys.
+// All iterates over the records in the order of their keys.
 func (t SecurityTable[T]) All() iter.Seq[T] {
 	return func(yield func(T) bool) {
 		radix.Values(t.tree)(func(r SecurityRecord) bool { return yield(r.(T)) })
@@ -207,7 +207,8 @@ func (s *Security) records() (all []SecurityRecord) {
 	return all
 }
 
-// HasInvalidTopicName reports whether the ACL is for topics, and no topic can have its name or prefix.
+// HasInvalidTopicName reports whether the ACL is for topics, but its name or prefix cannot match
+// any valid topic name.
 func (a ACL) HasInvalidTopicName() bool {
 	isWildcard := a.Name == acl.Wildcard && a.Pattern == acl.Literal
 	return a.Type == acl.Topic && !isWildcard && a.Name != "." && a.Name != ".." && CheckTopicName(a.Name) != nil

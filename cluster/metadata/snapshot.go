@@ -15,10 +15,12 @@ import (
 	"github.com/karstlog/karst/internal/util/radix"
 )
 
-// A snapshot is an image as a stream: a magic, then protobuf records, each with its length in front as a varint: a
-// header, the brokers, the ids allotted to others, the topics, the settings, the transactions, the security records, and an
-// end with the number of records, a CRC-32C of all bytes before it and the image's checksum. The reader verifies all three.
-// The end also holds the kept decisions of transactions.
+// A snapshot is a serialized image: a magic string, followed by protobuf records, each prefixed
+// with its length as a varint. The records are a header, the brokers, the reserved broker ids, the
+// topics, the settings, the transactions, the security records, the mirrors, the archive pointers,
+// the restore, and an end record. The end record has the number of records, a CRC-32C of all bytes
+// before it and the image's checksum, and the reader verifies all three. It also holds
+// UnsyncedTxns.
 const (
 	snapshotMagic   = "KRSTMETA"
 	snapshotVersion = 1
@@ -114,8 +116,8 @@ func topicToProto(t *Topic) *PbTopic {
 	return p
 }
 
-// ReadSnapshot reads an image. A stream that is not what WriteSnapshot wrote, to the last byte, is a *CorruptError;
-// other errors are the reader's.
+// ReadSnapshot reads an image. It returns a *CorruptError unless the stream is exactly what
+// WriteSnapshot wrote. Other errors come from the reader.
 func ReadSnapshot(r io.Reader) (*Image, error) {
 	s := &snapshotReader{
 		r: bufio.NewReaderSize(r, 64<<10), crc: crc32.New(crc32.MakeTable(crc32.Castagnoli)), im: Empty(),

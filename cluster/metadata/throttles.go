@@ -13,23 +13,25 @@ import (
 // because a broker's name must be a number. So the state needs no command of its own, and cannot
 // collide with a user's throttles.
 var (
-	// ReassignmentThrottles holds the throttle (a ReassignmentThrottle) of each throttled move, under ThrottleKey.
+	// ReassignmentThrottles holds the ReassignmentThrottle of each throttled reassignment, under
+	// its ThrottleKey.
 	ReassignmentThrottles = Resource{Type: ResourceBroker, Name: "paces"}
-	// BalancedBrokers has the id of each broker that karst.balance=auto has given its share of the
-	// replicas, as a key.
+	// BalancedBrokers has one key for the id of each broker that karst.balance=auto has given its
+	// share of the replicas.
 	BalancedBrokers = Resource{Type: ResourceBroker, Name: "balanced"}
 )
 
 // ReassignmentThrottle is the throttle of one reassignment. It is written before the reassignment begins, and has
 // no effect once that has ended or has been replaced. The controller then deletes it.
 type ReassignmentThrottle struct {
-	BytesPerSecond int64          // what each broker may send, and fetch, for all these moves together
-	Auto           bool           // karst.balance=auto began the move
+	BytesPerSecond int64          // what each broker may send, and fetch, for all these reassignments together
+	Auto           bool           // karst.balance=auto started the reassignment
 	Epoch          PartitionEpoch // the partition epoch on which the reassignment was decided
 	Target         []BrokerID
 }
 
-// ThrottleKey returns the key under which a partition's throttle is stored in ReassignmentThrottles.
+// ThrottleKey returns the key under which a partition's throttle is stored in
+// ReassignmentThrottles.
 func ThrottleKey(of PartitionID) string {
 	return of.Topic.String() + "/" + strconv.Itoa(int(of.Partition))
 }
@@ -49,8 +51,8 @@ func (p ReassignmentThrottle) AppliesTo(part *Partition) bool {
 	return len(part.Adding) > 0 && slices.Equal(part.Replicas[:len(part.Replicas)-len(part.Removing)], p.Target)
 }
 
-// ThrottlesOf returns the throttles of all moves. Only brokers write them, so a number that does not
-// parse is not expected, and reads as 0.
+// ThrottlesOf returns the throttles of all reassignments. Only brokers write them, so a number that
+// does not parse is not expected, and reads as 0.
 func ThrottlesOf(im *Image) map[PartitionID]ReassignmentThrottle {
 	stored := im.Configs(ReassignmentThrottles)
 	if len(stored) == 0 {

@@ -51,8 +51,8 @@ func IsInternal(name string) bool { return IsKarstInternal(name) || IsKafkaOnlyI
 // brokers join.
 func IsKarstInternal(name string) bool { return name == OffsetsTopic || name == ShareStateTopic }
 
-// IsKafkaOnlyInternal reports whether only Apache Kafka keeps state in the topic. It cannot be created, and its logs in
-// directories that Kafka wrote are left as they are.
+// IsKafkaOnlyInternal reports whether the topic is internal to Apache Kafka and unused by Karst. It
+// cannot be created, and its logs in directories that Kafka wrote are left as they are.
 func IsKafkaOnlyInternal(name string) bool {
 	return name == QuorumTopic || name == txnStateTopic
 }

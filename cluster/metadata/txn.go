@@ -50,7 +50,7 @@ func comparePartition(a, b TxnPartition) int {
 	return cmp.Or(a.Topic.Compare(b.Topic), cmp.Compare(a.Partition, b.Partition))
 }
 
-// Txn is one transactional id. It never changes; a change makes another Txn.
+// Txn is the state of one transactional id. It is immutable; a change creates a new Txn.
 type Txn struct {
 	ID         string
 	ProducerID int64
@@ -72,8 +72,8 @@ type Txn struct {
 	Partitions    []TxnPartition // sorted; of the open transaction, or of the one whose markers are written
 	StartedMillis int64          // when the first partition was added; -1 without an open transaction
 	UpdatedMillis int64          // wall clock at the last change
-	// Revision increases with every change except adding partitions to an open transaction. Commands decided on an older revision are
-	// refused.
+	// Revision increases with every change except adding partitions to an open transaction.
+	// Commands decided on an older revision are rejected.
 	Revision uint64
 
 	checksum uint64 // the value of sum, set when the Txn is stored in an image
@@ -126,14 +126,15 @@ type PrepareTxn struct {
 	NowMillis      int64
 }
 
-// CompleteTxn says that every partition of the transaction decided at Revision has its marker.
+// CompleteTxn records that every partition of the transaction decided at Revision has its marker.
 type CompleteTxn struct {
 	ID        string
 	Revision  uint64
 	NowMillis int64
 }
 
-// DeleteTxn drops a transactional id that nobody has used for long. It must be at Revision, with no transaction open.
+// DeleteTxn removes a transactional id that is no longer in use. It must be at Revision, with no
+// transaction open.
 type DeleteTxn struct {
 	ID       string
 	Revision uint64
@@ -163,10 +164,10 @@ func (e *TxnConflictError) Error() string {
 // Txn finds a transactional id.
 func (im *Image) Txn(id string) (*Txn, bool) { return radix.Get(im.txns, []byte(id)) }
 
-// Txns walks all transactional ids in order.
+// Txns iterates over all transactional ids in order.
 func (im *Image) Txns() iter.Seq[*Txn] { return radix.Values(im.txns) }
 
-// ActiveTxns walks the transactional ids whose transaction is ongoing or prepared, in order.
+// ActiveTxns iterates in order over the transactional ids whose transaction is ongoing or prepared.
 func (im *Image) ActiveTxns() iter.Seq[*Txn] {
 	return func(yield func(*Txn) bool) {
 		for id := range radix.Values(im.activeTxns) {
@@ -323,7 +324,8 @@ func (im *Image) completeTxn(c CompleteTxn) (Delta, error) {
 	return im.replaceTxn(old, next)
 }
 
-// TxnAfterComplete returns the transactional id as c would leave it at an index of the log.
+// TxnAfterComplete returns the state that the transactional id would have if c were applied at the
+// given index of the log.
 func (im *Image) TxnAfterComplete(index uint64, c CompleteTxn) (*Txn, error) {
 	old, err := im.txnAtRevision(c.ID, c.Revision)
 	switch {

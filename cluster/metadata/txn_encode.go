@@ -147,7 +147,7 @@ func txnFromProto(p *PbTxn) (*Txn, error) {
 	return t, firstError(rejectUnknownFields(p), err, e.err)
 }
 
-// readTxn takes a transactional id out of a snapshot.
+// readTxn reads a transactional id from a snapshot.
 func (s *snapshotReader) readTxn(p *PbTxn) error {
 	t, err := txnFromProto(p)
 	if err != nil {

@@ -9,15 +9,16 @@ import (
 )
 
 // A transaction completes when its markers are replicated, which may be a second before they are
-// synced. A power cut in that second leaves the transaction open in a log, while the image has
-// already forgotten its partitions and its outcome. So Apply also keeps each completed decision,
-// for each partition, until that partition's leader releases it.
+// synced. A power loss in that second leaves the transaction open in a log, while the image has
+// already dropped its partitions and its outcome. So Apply also keeps the decision of each
+// completed transaction in UnsyncedTxns, for each partition, until that partition's leader releases
+// it.
 //
-// The kept decisions are derived from the transaction commands, and are no part of the replicated
+// These decisions are derived from the transaction commands, and are not part of the replicated
 // state: no command depends on them, and the checksum does not cover them. Snapshots of older
 // releases have none.
 
-// TxnOutcome says how a transaction ends.
+// TxnOutcome is how a transaction ends.
 type TxnOutcome int8
 
 // The ways in which a transaction can end.
@@ -27,18 +28,19 @@ const (
 	OutcomeMixed // commits and aborts were merged into one TxnDecision; see maxUnsyncedDecisions
 )
 
-// TxnDecision is the end of one transaction, or of a run of transactions that followed each other in a
-// partition and had the same outcome. One marker serves a whole run: a log loses only its end, so
-// at most one transaction of the run is open there, and nothing is left of the later ones.
+// TxnDecision records the end of one transaction, or of a run of consecutive transactions in a
+// partition that had the same outcome. One marker is enough for a whole run: a log can only lose
+// its tail, so at most one transaction of the run is open there, and nothing is left of the later
+// ones.
 type TxnDecision struct {
 	ProducerID int64
 	// FirstEpoch is the epoch in which the first transaction wrote its records.
 	FirstEpoch int16
 	// Epoch is the producer epoch of the last transaction's marker.
 	Epoch int16
-	// EpochBumped says that each marker has a higher producer epoch than its transaction's records. The
-	// producer's epoch in a log then shows whether the log has the marker. Otherwise only Revision
-	// shows that.
+	// EpochBumped indicates that each marker has a higher producer epoch than its transaction's
+	// records. The producer's epoch in a log then shows whether the log has the marker. Otherwise
+	// only Revision shows that.
 	EpochBumped bool
 	Outcome     TxnOutcome
 	// Revision is the transactional id's Txn.Revision while the last transaction was prepared.
@@ -52,8 +54,8 @@ func (d TxnDecision) Covers(producerID int64, epoch int16) bool {
 	return producerID == d.ProducerID && epoch >= d.FirstEpoch && (epoch < d.Epoch || epoch == d.Epoch && !d.EpochBumped)
 }
 
-// UnsyncedOutcomes holds the outcomes of one transactional id's completed transactions whose markers may not be
-// synced yet. It never changes.
+// UnsyncedOutcomes holds the outcomes of one transactional id's completed transactions whose
+// markers may not be synced yet. It is immutable.
 type UnsyncedOutcomes struct {
 	ID         string
 	Partitions []PartitionOutcomes // sorted
@@ -66,22 +68,22 @@ type PartitionOutcomes struct {
 	Decisions []TxnDecision // oldest first, at least one
 }
 
-// maxUnsyncedDecisions bounds the transaction outcomes that the Ledger keeps for one transactional id and
-// partition. Beyond that number, the two oldest entries are merged.
+// maxUnsyncedDecisions bounds the decisions that UnsyncedTxns keeps for one transactional id and
+// partition. Beyond that number, the two oldest are merged.
 const maxUnsyncedDecisions = 1024
 
-// UnsyncedTxns holds the outcomes of completed transactions whose markers may not be synced yet, so that
-// a marker can be written again after a power cut. It is immutable.
+// UnsyncedTxns holds the outcomes of completed transactions whose markers may not be synced yet, so
+// that a marker can be written again after a power loss. It is immutable.
 type UnsyncedTxns struct{ byID radix.Tree[*UnsyncedOutcomes] }
 
 // UnsyncedTxnsOf returns the image's outcomes of transactions whose markers may not be synced yet.
 func UnsyncedTxnsOf(im *Image) UnsyncedTxns { return im.unsynced }
 
-// Len is the number of transactional ids in the ledger: those with a prepared transaction, or with
-// a completed one whose markers may not be synced.
+// Len is the number of transactional ids that have a prepared transaction, or a completed one whose
+// markers may not be synced.
 func (l UnsyncedTxns) Len() int { return radix.Len(l.byID) }
 
-// All iterates over the transactional ids in the ledger, in order.
+// All iterates over the transactional ids in order.
 func (l UnsyncedTxns) All() iter.Seq[*UnsyncedOutcomes] { return radix.Values(l.byID) }
 
 // Has reports whether a transactional id has a prepared transaction, or a completed one whose
@@ -105,7 +107,7 @@ func (l UnsyncedTxns) Decisions(id string, at TxnPartition) []TxnDecision {
 }
 
 // Prepared returns the outcome of a prepared transaction. A snapshot of an older release does not
-// say whether the transaction bumped the producer epoch; the result then covers both epochs.
+// record whether the transaction bumped the producer epoch; the result then covers both epochs.
 func (l UnsyncedTxns) Prepared(t *Txn) TxnDecision {
 	if d := l.get(t.ID).prepared; d.Revision == t.Revision {
 		return d
@@ -127,20 +129,20 @@ func (t *Txn) decision(epoch int16) TxnDecision {
 	return d
 }
 
-// ReleaseDecisions returns the command that drops the kept decisions of a transactional id in some
-// partitions, up to a revision. Propose it once their markers are synced, and expect a
+// ReleaseDecisions returns the command that drops a transactional id's decisions in some partitions
+// from UnsyncedTxns, up to a revision. Propose it once their markers are synced, and expect a
 // *TxnConflictError.
 //
-// It is stored as an AddToTxn at the revision of a decision, which no coordinator proposes and
-// Apply always rejects. Its time of -1 marks it.
+// The command is stored as an AddToTxn at the revision of a decision, which no coordinator proposes
+// and Apply always rejects. Its timestamp of -1 identifies it.
 func ReleaseDecisions(id string, revision uint64, partitions []TxnPartition) Command {
 	return AddToTxn{ID: id, Revision: revision, Partitions: partitions, NowMillis: releaseMillis}
 }
 
 const releaseMillis = -1
 
-// afterCommand returns the ledger as it is after the command c. before and im are the images before
-// and after c. applied is false if the command was refused.
+// afterCommand returns l as it is after the command c. before and im are the images before and
+// after c. applied is false if the command was rejected.
 func (l UnsyncedTxns) afterCommand(c Command, before, im *Image, applied bool) UnsyncedTxns {
 	if c, ok := c.(AddToTxn); ok && !applied && c.NowMillis == releaseMillis {
 		return l.dropSyncedDecisions(c)
@@ -207,8 +209,8 @@ func (run TxnDecision) continuedBy(d TxnDecision) bool {
 		(d.EpochBumped || run.Epoch == d.Epoch)
 }
 
-// dropSyncedDecisions applies ReleaseDecisions. A Decision that also covers transactions after the
-// given revision is kept entirely.
+// dropSyncedDecisions applies ReleaseDecisions. A TxnDecision that also covers transactions after
+// the given revision is kept entirely.
 func (l UnsyncedTxns) dropSyncedDecisions(c AddToTxn) UnsyncedTxns {
 	released := slices.SortedFunc(slices.Values(c.Partitions), comparePartition)
 	k := l.get(c.ID)

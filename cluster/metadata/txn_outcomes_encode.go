@@ -7,13 +7,13 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// The Ledger is stored in the end record of a snapshot, with a CRC of its own.
+// UnsyncedTxns is stored in the end record of a snapshot, with its own CRC.
 
 // maxUnsyncedTxnsBytes keeps the end record below maxRecordBytes. Transactional ids that do not fit are
 // left out.
 const maxUnsyncedTxnsBytes = maxRecordBytes / 2
 
-// encodeInto adds the ledger to the end record of a snapshot.
+// encodeInto adds l to the end record of a snapshot.
 func (l UnsyncedTxns) encodeInto(end *PbEnd) error {
 	for k := range l.All() {
 		p := &PbKept{Id: k.ID}
@@ -50,8 +50,8 @@ func decisionToProto(d TxnDecision) *PbDecision {
 	}
 }
 
-// decodeUnsyncedTxns reads the ledger in the end record of a snapshot. A snapshot that an older release
-// wrote gives an empty ledger.
+// decodeUnsyncedTxns reads the UnsyncedTxns in the end record of a snapshot. The result is empty
+// for a snapshot that an older release wrote.
 func decodeUnsyncedTxns(end *PbEnd) (UnsyncedTxns, error) {
 	l, all := UnsyncedTxns{}, &PbLedger{}
 	if crc := unsyncedTxnsCRC(end.GetLedger()); crc != end.GetLedgerCrc() {

@@ -139,7 +139,7 @@ func TestSnapshotIncludesUnsyncedDecisions(t *testing.T) {
 	r.want(1, commit, abort)
 }
 
-// The snapshot of an older release does not say in which epoch a prepared transaction wrote.
+// The snapshot of an older release does not record the epoch in which a prepared transaction wrote.
 func TestPreparedDecisionFromOldSnapshotCoversBothEpochs(t *testing.T) {
 	r := newTxnFixture(t)
 	r.run(true, 1, 0)
@@ -149,7 +149,8 @@ func TestPreparedDecisionFromOldSnapshotCoversBothEpochs(t *testing.T) {
 	}
 }
 
-// BenchmarkStartupWithManyTxns compares the two ways of a start to 50,000 transactional ids.
+// BenchmarkStartupWithManyTxns compares log replay with snapshot loading for 50,000 transactional
+// ids.
 func BenchmarkStartupWithManyTxns(b *testing.B) {
 	replay := func() *Image {
 		r := newTxnFixture(b)
@@ -159,7 +160,7 @@ func BenchmarkStartupWithManyTxns(b *testing.B) {
 			r.must(AddToTxn{ID: id, Revision: r.im.Index(), Partitions: txnPartitions(0)})
 			r.must(PrepareTxn{ID: id, Revision: r.im.Index(), Epoch: 1, NextProducerID: -1})
 			r.must(CompleteTxn{ID: id, Revision: r.im.Index()})
-			_ = r.apply(ReleaseDecisions(id, r.im.Index()-1, txnPartitions(0))) // always refused
+			_ = r.apply(ReleaseDecisions(id, r.im.Index()-1, txnPartitions(0))) // always rejected
 		}
 		return r.im
 	}

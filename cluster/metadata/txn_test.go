@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// txnCommands holds one of each, with every field set.
+// txnCommands returns one transaction command of each type, with every field set.
 func txnCommands() []Command {
 	ps := []TxnPartition{{uuid.UUID{1}, 0}, {uuid.UUID{1}, 3}, {uuid.UUID{2}, 1}}
 	return []Command{
@@ -70,7 +70,7 @@ func collectActive(im *Image) (out []*Txn) {
 	return out
 }
 
-// TestStaleTxnCommandsAreRejected: each command twice, and each after the next one.
+// Each command is applied a second time, and again after the next command.
 func TestStaleTxnCommandsAreRejected(t *testing.T) {
 	im := Empty()
 	cs := txnCommands()[:4]
@@ -114,7 +114,7 @@ func TestTxnCommandsInTheWrongStateAreRejected(t *testing.T) {
 	}
 }
 
-// TestAddingPartitionsTwiceChangesNothing, in whatever order they come.
+// The order in which the partitions are added does not matter.
 func TestAddingPartitionsTwiceChangesNothing(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		im, _, _ := Empty().Apply(1, InitTxn{ID: "x", ProducerID: 1, TimeoutMillis: 1})

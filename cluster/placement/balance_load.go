@@ -5,12 +5,12 @@ import (
 	"slices"
 )
 
-// loadMetric is a quantity that is evened out between brokers.
+// loadMetric is a quantity that is balanced between brokers: bytes or traffic.
 type loadMetric struct {
 	of   func(*part) int64
 	load []int64 // by broker
-	// sorted holds the partitions that may move, in ascending order of this measure. It is built on
-	// first use.
+	// sorted holds the partitions that may be reassigned, in ascending order of this metric. It is
+	// built on first use.
 	sorted []*part
 }
 
@@ -28,8 +28,8 @@ type tradeThresholds struct {
 }
 
 // Balancing begins only when brokers differ by the thresholds bytesBegin or trafficBegin.
-// fineTuneBytes then continues down to the much smaller thresholds bytesFree and bytesEnd, so that
-// a second plan moves nothing.
+// fineTuneBytes then continues down to the much smaller thresholds bytesFree and bytesEnd. This
+// hysteresis ensures that a second plan is empty.
 var (
 	bytesBegin   = []tradeThresholds{{percent: 14, maxCost: 1, exact: true}, {percent: 14, maxCost: 4}}
 	trafficBegin = []tradeThresholds{{percent: 20, minDifference: 1 << 20}, {percent: 50, minDifference: 1 << 20, maxCost: 2}}
@@ -49,9 +49,9 @@ func (s *state) fineTuneBytes() {
 	s.balanceLoad(&s.bytes, thresholds, fineTuneBudget)
 }
 
-// balanceLoad moves and swaps replicas between brokers until no set of thresholds in efforts allows
-// another trade. After each pass that made a trade, it starts again with the first, cheapest
-// thresholds. Every trade lowers the sum of the squared loads, so the loop ends.
+// balanceLoad moves and swaps replicas between brokers until none of the given sets of thresholds
+// allows another trade. After each pass that made a trade, it starts again with the first, cheapest
+// set. Every trade lowers the sum of the squared loads, so the loop ends.
 func (s *state) balanceLoad(m *loadMetric, thresholds []tradeThresholds, budget int) {
 	if s.open < 2 {
 		return
@@ -238,7 +238,7 @@ func (t *loadBalancer) swapReplicas(gives []*part) {
 }
 
 // bestReplicaToSwap returns the index in list of the best replica to move back in exchange for p,
-// or the constant nobody. It compares a few replicas on both sides of the ideal size.
+// or the constant none. It compares a few replicas on both sides of the ideal size.
 func (t *loadBalancer) bestReplicaToSwap(p *part, list []*part) int {
 	const reach = 8
 	ideal, _ := slices.BinarySearchFunc(list, t.m.of(p)-t.loadToMove(), func(q *part, w int64) int {

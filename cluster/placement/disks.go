@@ -17,16 +17,17 @@ type Log struct {
 
 type loadedDisk struct {
 	kctlmsg.Disk
-	openDir  string // a directory that takes logs; empty for none
-	logBytes int64  // their bytes
+	openDir  string // a directory that accepts logs; empty if there is none
+	logBytes int64  // the total size of the disk's logs
 }
 
 func (d *loadedDisk) fraction(bytes int64) float64 { return float64(bytes) / float64(d.Total) }
 
-// SpreadOverDisks evens out the disks of one broker, and returns the logs that move, each with its
-// new directory. Cordoned directories get none, and no disk is filled beyond the ceiling.
+// SpreadOverDisks balances the disks of one broker, and returns the logs to move, each with its new
+// directory. Cordoned directories get no logs, and no disk is filled beyond usageCeiling.
 //
-// Evenness goes by the logs and not by the used space, which counts a moved log twice for a while.
+// The balance is based on the logs' sizes and not on the used space, which counts a moved log twice
+// for a while.
 func SpreadOverDisks(dirs []kctlmsg.LogDir, cordoned []string, logs []Log) (moved []Log) {
 	var disks []*loadedDisk
 	diskOf := map[string]*loadedDisk{}
@@ -59,7 +60,7 @@ func SpreadOverDisks(dirs []kctlmsg.LogDir, cordoned []string, logs []Log) (move
 	return moved
 }
 
-// shouldTake reports whether d should take a log from another disk.
+// shouldTake reports whether d should take a log of the given size from another disk.
 func (d *loadedDisk) shouldTake(from *loadedDisk, bytes int64) bool {
 	if d == from || d.openDir == "" || d.Used()+d.fraction(bytes) > usageCeiling {
 		return false
@@ -68,13 +69,14 @@ func (d *loadedDisk) shouldTake(from *loadedDisk, bytes int64) bool {
 		d.fraction(d.logBytes+bytes) <= from.fraction(from.logBytes-bytes)+usageMargin
 }
 
-// EffectiveDiskUsage returns Capacity and Used of a broker with these log directories.
+// EffectiveDiskUsage returns Broker.Capacity and Broker.Used for a broker with these log
+// directories.
 //
-// A plan chooses brokers, and a broker spreads new logs evenly over its directories, whatever their
-// space. So a broker has room until its first disk is full, and an empty disk does not make up for
-// a full one. Each disk is scaled to what the whole broker would be if all its directories were
-// like that one, and the worst one stands for the broker: the fullest if any is above the ceiling,
-// else the one with the least room.
+// A plan chooses brokers, and a broker spreads new logs evenly over its directories, regardless of
+// their free space. So a broker has room only until its first disk is full, and an empty disk does
+// not make up for a full one. Each disk is scaled to what the whole broker would be if all its
+// directories were like that one, and the worst disk represents the broker: the fullest if any is
+// above usageCeiling, else the one with the least room.
 func EffectiveDiskUsage(dirs []kctlmsg.LogDir) (capacity, used int64) {
 	disks, all := kctlmsg.Disks(dirs), 0
 	if len(disks) == 0 {

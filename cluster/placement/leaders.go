@@ -44,10 +44,10 @@ func (s *state) mayLead(p *part, from, to int) bool {
 	return !p.Fixed && !keeps && from < s.open && to < s.open && p.isOn(to)
 }
 
-// evenLeaders evens out the preferred leaderships over all topics. It evens their traffic if that
+// evenLeaders balances the preferred leaderships over all topics. It balances their traffic if that
 // differs by a quarter, and their number if that does not unbalance the traffic. A broker only
-// gives up a leadership of a topic of which it leads more partitions than the receiver, so each
-// topic stays as even as it is.
+// loses a leadership of a topic of which it leads more partitions than the receiver, so each topic
+// stays as evenly spread as it is.
 func (s *state) evenLeaders(led []int64) {
 	weight := func(p *part) int64 { return int64(oneIf(p.Traffic >= busyTraffic)) * p.Traffic }
 	traffic, count := make([]int64, len(s.brokers)), make([]int, len(s.brokers))

@@ -1,17 +1,19 @@
-// Package placement decides where replicas go. It is the only planner of moves: kctl, the console,
-// decommissions and karst.balance=auto all call NewPlan.
+// Package placement plans partition reassignments. It is the only planner: kctl, the console,
+// decommissions and karst.balance=auto all call NewPlan with a Request that describes the cluster.
+// SpreadOverDisks plans the moves between one broker's log directories.
 //
-// Its rules, the most important first:
+// A plan follows these rules, the most important first:
 //
 //  1. A partition's replicas are spread over the racks as evenly as the brokers allow.
-//  2. No replica goes to a disk that is nearly full, and such a disk is relieved.
-//  3. Each topic's replicas, and its preferred leaders, differ by at most one between brokers.
-//  4. Brokers hold about the same bytes, and then take about the same traffic.
+//  2. No replica goes to a disk that is nearly full, and replicas are moved off such a disk.
+//  3. The number of each topic's replicas, and of its preferred leaders, differs by at most one
+//     between brokers.
+//  4. Brokers hold about the same number of bytes, and then receive about the same traffic.
 //
-// A plan is built in steps, and no step undoes what a more important rule has reached. A replica
-// that the plan moves already can go elsewhere at no cost, and such steps are tried first. Rule 4
-// begins at a larger difference than it ends at, so a second plan moves nothing although the logs
-// have grown meanwhile. The same input always gives the same plan.
+// A plan is built in steps, and no step undoes what a more important rule has achieved. A replica
+// that the plan already moves can go elsewhere at no extra cost, so such steps are tried first.
+// Rule 4 has hysteresis: it starts at a larger difference than it stops at, so a second plan is
+// empty even if the logs have grown meanwhile. The same input always gives the same plan.
 package placement
 
 import (
@@ -26,14 +28,14 @@ import (
 // UnknownSize is a size that no broker has reported.
 const UnknownSize = -1
 
-// Role says what a plan may do with a broker.
+// Role determines what a plan may do with a broker.
 type Role int8
 
 // The roles that a broker can have in a plan.
 const (
 	RoleClosed  Role = iota // keeps its replicas and gets none; so does a broker that is not listed
-	RoleOpen                // gives and takes replicas
-	RoleLeaving             // gives up all replicas
+	RoleOpen                // may gain and lose replicas
+	RoleLeaving             // must lose all its replicas
 )
 
 // Broker is a broker as the planner sees it.
@@ -41,28 +43,28 @@ type Broker struct {
 	ID   int32
 	Rack string // empty: a rack of its own
 	Role Role
-	// Unavailable says that the broker is down or draining, so it leads nothing. That affects only the
-	// plan's summary, not its moves.
+	// Unavailable indicates that the broker is down or draining, so it leads nothing. That affects
+	// only the plan's summary, not its reassignments.
 	Unavailable bool
 	// Capacity and Used are the size and usage of the broker's disks in bytes, including files that
 	// are not Karst's; see EffectiveDiskUsage. Capacity is 0 if it is unknown.
 	Capacity, Used int64
 }
 
-// Partition is a partition as it will be when its running move, if any, has ended.
+// Partition is a partition as it will be when its running reassignment, if any, has finished.
 type Partition struct {
 	Topic             string
 	Index             int32
 	Replicas          []int32 // the preferred leader first
 	ReplicationFactor int     // how many replicas it should have; 0: as many as it has
-	Bytes             int64   // of one replica on a broker's disk, without what is only in the store; or UnknownSize
-	Traffic           int64   // bytes per second that producers write: an equal part of the topic's
-	Fixed             bool    // it adds to its brokers' load, but must not be moved
+	Bytes             int64   // local size of one replica, without what is only in the object store; or UnknownSize
+	Traffic           int64   // bytes per second that producers write: an equal share of the topic's traffic
+	Fixed             bool    // it adds to its brokers' load, but must not be reassigned
 	Avoid             []int32 // brokers that get no new replica of it
-	Removing          []int32 // brokers that the running move takes it off; they need not copy it again
+	Removing          []int32 // replicas that the running reassignment removes; they already have the data
 }
 
-// Goal says how much a plan may move.
+// Goal determines how much a plan may change.
 type Goal int8
 
 // The goals of a plan. Each goal includes the goals before it.
@@ -70,7 +72,7 @@ const (
 	GoalRepair       Goal = iota // empty the leaving brokers, and reach each partition's ReplicationFactor
 	GoalRelieveDisks             // also move replicas off full disks
 	GoalSpreadTopics             // also spread each topic over racks and brokers
-	GoalEvenLoad                 // also even out bytes and traffic
+	GoalEvenLoad                 // also balance bytes and traffic
 )
 
 // Request is the input of a plan.
@@ -104,15 +106,14 @@ type Plan struct {
 	Summary
 }
 
-// EstimateDuration is how long the copying takes if each broker sends, and fetches, at most rate bytes per
-// second. If producers write faster than that, ends is false, and d is the time that it takes once
-// they stop.
+// EstimateDuration returns how long a plan's replication takes if each broker sends, and fetches,
+// at most rate bytes per second. If producers write faster than that, ends is false, and d is the
+// time that it takes once they stop.
 func EstimateDuration(s Summary, rate int64) (d time.Duration, ends bool) {
 	const longest = 100 * 365 * 24 * 3600 // seconds; more would overflow
 	ends = !slices.ContainsFunc(s.Brokers, func(b BrokerSummary) bool { return b.Traffic >= rate })
 	for _, b := range s.Brokers {
-		// On average, half of the moving replicas must copy their producers' new writes at the same
-		// time.
+		// On average, half of the new replicas must also replicate their producers' ongoing writes.
 		left := rate - int64(oneIf(ends))*b.Traffic/2
 		seconds := max(float64(b.In)/float64(left), float64(b.Out)/float64(rate))
 		d = max(d, time.Duration(min(seconds, longest)*float64(time.Second)))
@@ -141,7 +142,7 @@ func (e *TooFewBrokersError) Error() string {
 	return fmt.Sprintf("%s-%d: cannot place %d replicas on %d brokers", e.Topic, e.Index, e.Replicas, e.Brokers)
 }
 
-// NewPlan plans moves. It does not modify the request. Error: *TooFewBrokersError.
+// NewPlan plans reassignments. It does not modify the request. Error: *TooFewBrokersError.
 func NewPlan(r Request) (Plan, error) {
 	s := newState(r)
 	if err := s.makeMandatoryMoves(); err != nil {
@@ -173,7 +174,7 @@ func (s *state) improvePlacement() {
 		if s.Goal == GoalEvenLoad {
 			s.balanceLoad(&s.bytes, bytesBegin, math.MaxInt)
 		}
-		if !fineTuned && s.steps > 0 { // data moves anyway, so go well below the limit
+		if !fineTuned && s.steps > 0 { // data is copied anyway, so balance to well below the threshold
 			fineTuned = true
 			s.fineTuneBytes()
 			continue

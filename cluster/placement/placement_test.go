@@ -15,7 +15,8 @@ import (
 
 const mib = 1 << 20
 
-// brokersIn numbers open brokers from 1; each letter is a rack, and - is none.
+// brokersIn returns open brokers numbered from 1. Each character of racks is a broker's rack, or -
+// for none.
 func brokersIn(racks string) (all []Broker) {
 	for i, rack := range racks {
 		all = append(all, Broker{ID: int32(i + 1), Role: RoleOpen})
@@ -26,7 +27,7 @@ func brokersIn(racks string) (all []Broker) {
 	return all
 }
 
-// topicOn places a topic round the brokers 1 to n, as its creation does.
+// topicOn assigns a topic round-robin to the brokers 1 to n, as topic creation does.
 func topicOn(n int, name string, partitions, factor int, size func() int64) (all []Partition) {
 	for i := range partitions {
 		p := Partition{Topic: name, Index: int32(i), Bytes: size()}
@@ -49,7 +50,7 @@ type fataler interface {
 	Fatalf(string, ...any)
 }
 
-// planAndApply returns the plan, and the request as it is afterwards.
+// planAndApply returns the plan, and the request with the plan applied.
 func planAndApply(t fataler, r Request) (Plan, Request) {
 	t.Helper()
 	plan, err := NewPlan(r)
@@ -70,7 +71,8 @@ func planAndApply(t fataler, r Request) (Plan, Request) {
 	return plan, r
 }
 
-// maxSpread is the largest difference of a topic's replicas, or leaders, between two of the brokers.
+// maxSpread returns the largest difference in the number of a topic's replicas, or leaders, between
+// two of the brokers.
 func maxSpread(r Request, leaders bool, among func(Broker) bool) (diff int) {
 	counts := map[string]map[int32]int{}
 	for _, p := range r.Partitions {
@@ -109,7 +111,7 @@ func racksOf(r Request, ids []int32) int {
 	return len(racks)
 }
 
-// imbalancePercent is by how many percent the fullest broker exceeds the emptiest.
+// imbalancePercent returns by how many percent the fullest broker exceeds the emptiest.
 func imbalancePercent(plan Plan) float64 {
 	var all []int64
 	for _, b := range plan.Brokers {
@@ -118,7 +120,7 @@ func imbalancePercent(plan Plan) float64 {
 	return 100 * float64(slices.Max(all)-slices.Min(all)) / float64(slices.Min(all))
 }
 
-// minBytesToMove is what the brokers below the average lack.
+// minBytesToMove returns how many bytes the brokers below the average need in order to reach it.
 func minBytesToMove(plan Plan) (bytes int64) {
 	var total int64
 	for _, b := range plan.Brokers {
@@ -142,7 +144,7 @@ func TestNewBrokerGetsItsShareOfTheBusyTopic(t *testing.T) {
 	}
 }
 
-// randomRequest has any placement, and any sizes.
+// randomRequest returns a request with a random placement and random sizes.
 func randomRequest(t *rapid.T) Request {
 	racks := rapid.StringOfN(rapid.RuneFrom([]rune("abc-")), 1, 8, -1).Draw(t, "racks")
 	if rapid.Bool().Draw(t, "no racks") {
@@ -233,8 +235,8 @@ func TestPlansRespectRolesDiskSpaceAndFixedPartitions(t *testing.T) {
 	})
 }
 
-// grownCluster has topics of very different sizes on the first brokers. No partition is so large that it
-// alone decides the balance.
+// grownCluster returns a cluster with topics of very different sizes on the first brokers. No
+// partition is so large that it alone decides the balance.
 func grownCluster(random *rand.Rand, racks string, old int) Request {
 	r := Request{Brokers: brokersIn(racks), Goal: GoalEvenLoad, Partitions: topicOn(old, "__consumer_offsets", 50, 3, each(0))}
 	for topic := range 4 + random.IntN(12) {
@@ -258,7 +260,7 @@ func TestAddingBrokersBalancesBytesWithLittleDataMovement(t *testing.T) {
 			t.Errorf("seed %d: replicas differ by %d, leaders by %d, bytes by %.1f %%; %.2f times the necessary bytes move",
 				seed, replicas, leaders, apart, moved)
 		}
-		for i := range after.Partitions { // producers go on
+		for i := range after.Partitions { // producers keep writing
 			after.Partitions[i].Bytes += random.Int64N(after.Partitions[i].Bytes/25 + 1)
 		}
 		if second, _ := planAndApply(t, after); len(second.Reassignments) > 0 {
@@ -311,7 +313,7 @@ func TestSmallPlans(t *testing.T) {
 	}
 }
 
-// singlePartitionTopics are topics of one partition with one replica on broker 1.
+// singlePartitionTopics returns topics that have one partition with one replica on broker 1.
 func singlePartitionTopics(n int, size int64) (all []Partition) {
 	for i := range n {
 		all = append(all, Partition{Topic: fmt.Sprint("t", i), Replicas: []int32{1}, Bytes: size})

@@ -7,8 +7,8 @@ import (
 
 const none = -1
 
-// makeMandatoryMoves makes the moves that are mandatory: it empties leaving brokers, and adds or
-// removes replicas to reach each partition's ReplicationFactor.
+// makeMandatoryMoves empties the leaving brokers, and adds or removes replicas to reach each
+// partition's ReplicationFactor.
 func (s *state) makeMandatoryMoves() error {
 	leaves := func(b int) bool { return s.brokers[b].Role == RoleLeaving }
 	factor := func(p *part) int { return cmp.Or(p.ReplicationFactor, len(p.origin)) }
@@ -58,7 +58,7 @@ func oneIf(yes bool) int {
 }
 
 // bestBrokerFor chooses the broker for a replica that leaves the broker from, or for a new replica.
-// It returns the constant nobody if no broker can take it.
+// It returns the constant none if no broker can take it.
 func (s *state) bestBrokerFor(p *part, from int) int {
 	best, lowest := none, [5]int64{}
 	for to := range s.open {
@@ -127,7 +127,7 @@ func (s *state) pinPartitionsToRacks() {
 	}
 }
 
-// relieveFullDisks moves replicas off full disks until their usage is below the ceiling. It first
+// relieveFullDisks moves replicas off full disks until their usage is below usageCeiling. It first
 // takes the largest replicas that do not free more than is needed, and then the smallest of the
 // rest.
 func (s *state) relieveFullDisks() {

@@ -6,11 +6,11 @@ import (
 	"slices"
 )
 
-// spreader evens out how many replicas, or leaderships, of one topic each open broker has.
+// spreader balances how many replicas, or leaderships, of one topic each open broker has.
 //
 // It moves one at a time from the broker with the most to the one with the fewest, so nothing moves
-// twice. Where racks or replica lists allow no such step, a chain of steps over other brokers may.
-// When there is no chain either, no placement is more even.
+// twice. Where racks or replica lists allow no direct move, a chain of moves through other brokers
+// may be possible. If there is no such chain either, the placement is as even as it can be.
 type spreader struct {
 	canMove func(p *part, from, to int) bool
 	move    func(p *part, from, to int)
@@ -26,7 +26,7 @@ type spreader struct {
 	bytes   []int64   // by broker, the total size of the partitions in held
 	cursor  []int     // where the next search in held begins
 	order   []int     // the brokers, the one with the fewest first
-	blocked []int     // by pair of brokers: the last turn in which it had no step
+	blocked []int     // by pair of brokers: the last turn in which no move was possible
 	turn    int
 }
 
@@ -85,7 +85,7 @@ func (x *spreader) moveDirectly() bool {
 }
 
 // pickPartition returns the index in held[from] of the best partition to move between two brokers,
-// or the constant nobody.
+// or the constant none.
 func (x *spreader) pickPartition(from, to int) int {
 	if x.barred != nil && x.barred(from, to) {
 		return none

@@ -6,12 +6,12 @@ import (
 	"slices"
 )
 
-// minWeight is the size that an empty replica counts as, so that a cluster without data is evened
-// out by its number of replicas.
+// minWeight is the size that an empty replica counts as, so that a cluster without data is balanced
+// by replica count.
 const minWeight = 8 << 10
 
 // state is the cluster after the plan's steps so far. Brokers are identified by their index in
-// brokers, and those with the role RoleOpen come first.
+// brokers, and those with RoleOpen come first.
 type state struct {
 	Request
 	brokers        []broker
@@ -26,8 +26,8 @@ type state struct {
 type broker struct {
 	Broker
 	rack int
-	room int64 // bytes that it may still take; negative above the ceiling
-	full bool  // it is so far above the ceiling that it must be relieved
+	room int64 // bytes that it may still take; negative above usageCeiling
+	full bool  // it is so far above usageCeiling that replicas must move off it
 }
 
 func (b broker) headroom() int64 { return b.room + int64(usageMargin*float64(b.Capacity)) }
@@ -40,10 +40,10 @@ type topic struct {
 
 type part struct {
 	origin, current []int  // the partition's brokers before the plan, and now
-	inline          [6]int // backs origin and on if they fit, which saves a cache miss
+	inline          [6]int // backs origin and current if they fit, which saves a cache miss
 	size            int64  // Bytes, or an estimate
-	// pinned says that every rack has the same number of this partition's replicas, so none can
-	// change its rack. It only shortens searches.
+	// pinned indicates that every rack has the same number of this partition's replicas, so none
+	// can change its rack. It only shortens searches.
 	pinned bool
 	topic  *topic
 	Partition
@@ -149,9 +149,9 @@ func meanSize(parts []part, otherwise int64) int64 {
 	return sum / n
 }
 
-// A disk takes replicas until its usage reaches the ceiling. Replicas move off it once its usage is
-// a margin above the ceiling. If the cluster as a whole is fuller than that, the ceiling is a
-// margin above the average usage.
+// A disk accepts replicas until its usage reaches usageCeiling. Replicas move off it once its usage
+// is usageMargin above the ceiling. If the cluster as a whole is fuller than that, the ceiling is
+// usageMargin above the average usage.
 const (
 	usageCeiling = 0.80
 	usageMargin  = 0.05

@@ -10,13 +10,14 @@ import (
 )
 
 // Raft applies nothing beyond the snapshot until there is a leader, and there is no leader until
-// the voters know where the others are. So a start reads their addresses ahead in its own log. An
-// entry there may be uncommitted or refused, which does no harm: the handshake shows who answers.
+// the voters know each other's addresses. So at startup, a server reads the addresses from the
+// unapplied entries of its own log. Such an entry may be uncommitted or rejected, which is
+// harmless, because the handshake verifies which broker responds.
 
 // maxAddresses is how many addresses of one broker are tried.
 const maxAddresses = 3
 
-// addressChange is a registration or a removal in the log that a start has found.
+// addressChange is a broker registration or removal that Open has found in the log.
 type addressChange struct {
 	index       uint64
 	broker      metadata.BrokerID

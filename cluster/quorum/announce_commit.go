@@ -4,18 +4,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft sends one request at a time to a follower. If it sent those without entries, which only tell
-// of a commit, a new entry would often wait a round trip behind one. And it sends them only after
-// Config.CommitTimeout, while a follower may have a client that waits for the commit.
+// Raft sends one request at a time to a follower. If it also sent the empty requests that only
+// carry a new commit index, a new entry would often wait a round trip behind one of them. Raft also
+// sends those requests only after Config.CommitTimeout, while a follower may have a client that is
+// waiting for the commit.
 //
-// So the transport tells followers of commits by itself, at once and on a connection of its own. To
-// a follower that is a repeated request of the same leader, which Raft allows for.
+// So the transport announces commits to followers itself, immediately and on a separate connection.
+// To a follower, an announcement is a duplicate request from the same leader, which Raft tolerates.
 
-// announce tells the followers that have all entries of a commit that they do not know. The others
-// learn it with their next entries.
+// announce sends the commit index to the followers that have all entries but do not know that they
+// are committed. The other followers receive it with their next entries.
 func (t *transport) announce() {
 	for _, id := range t.coalescer.beginAnnouncing() {
-		t.announcers.Go(func() { // it ends with its first failure, so at the latest when the streams are closed
+		t.announcers.Go(func() { // ends at its first failure, so at the latest when the streams are closed
 			for {
 				q, ok := t.coalescer.nextAnnouncement(id)
 				if !ok {
@@ -23,7 +24,8 @@ func (t *transport) announce() {
 				}
 				var a raft.AppendEntriesResponse
 				var err error
-				// A replaced leader's commit index may stand for its successor's entries.
+				// A deposed leader must not announce, because its commit index may refer to its
+				// successor's entries.
 				if t.leads(id, q.Term) {
 					err = t.NetworkTransport.AppendEntries(id, raft.ServerAddress(id), &q, &a)
 				}
@@ -54,15 +56,16 @@ func (q *coalescer) beginAnnouncing() (due []raft.ServerID) {
 	return due
 }
 
-// nextAnnouncement returns the request that tells a follower of the last commit. It returns false,
-// and ends the announcing, if the follower needs none.
+// nextAnnouncement returns the request that sends the latest commit index to a follower. If the
+// follower needs none, it returns false and marks the announcement as finished.
 func (q *coalescer) nextAnnouncement(id raft.ServerID) (raft.AppendEntriesRequest, bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	f, committed := q.mu.followers[id], q.committed()
 	f.announcing = f.needsOnlyCommitIndex(q.last(), committed)
 	r := f.acked
-	// The follower commits up to its own last entry, which only this far is known to be the leader's.
+	// The follower would commit up to its own last entry, but its log is known to match the
+	// leader's only up to PrevLogEntry.
 	r.LeaderCommitIndex = min(committed, r.PrevLogEntry)
 	return r, f.announcing
 }

@@ -64,13 +64,13 @@ func openBoltStore(path string, readOnly bool) (store *raftboltdb.BoltStore, err
 	case errors.Is(err, syscall.ENODEV): // from mmap
 		return nil, fmt.Errorf("%s cannot be opened, because its file system does not support shared memory mappings "+
 			"(mmap); move the data directory to a local disk: %w", path, err)
-	case err != nil: // an I/O error, not damage: checkBolt has validated the pages
+	case err != nil: // an I/O error, not corruption: checkBolt has validated the pages
 		return nil, fmt.Errorf("%s cannot be opened: %w", path, err)
 	}
 	return store, nil
 }
 
-// boltOptions makes bbolt rebuild its free list at start instead of writing it with each commit.
+// boltOptions makes bbolt rebuild its free list at startup instead of writing it with each commit.
 func boltOptions() *bbolt.Options {
 	return &bbolt.Options{
 		Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, InitialMmapSize: mapBytes,
@@ -98,7 +98,7 @@ func compact(path string) error {
 	return os.Rename(tmp, path)
 }
 
-// catchPanic runs f and turns panics into errors. bbolt panics on damaged pages, and a truncated
+// catchPanic runs f and turns panics into errors. bbolt panics on corrupt pages, and a truncated
 // file causes a memory fault.
 func catchPanic(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))

@@ -12,16 +12,17 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// bbolt panics on a damaged page, at start in its own goroutine, where the panic cannot be recovered. So the tree is checked
-// before bbolt opens the file. Every reachable page must be inside the file, carry its own id, be referenced once, and have
-// its keys sorted and within the page. The layout is bbolt's version 2, in the machine's byte order:
+// bbolt panics on a corrupt page. While it opens a file, it does so in its own goroutine, where the
+// panic cannot be recovered. So the tree is checked before bbolt opens the file. Every reachable
+// page must be inside the file, carry its own id, be referenced once, and have its keys sorted and
+// within the page. The layout is bbolt's version 2, in the machine's byte order:
 //
-//	page     id u64 · flags u16 · count u16 · overflow u32, then count elements, then keys and values
-//	branch   pos u32 · key size u32 · page u64                            pos counts from the element
-//	leaf     flags u32 · pos u32 · key size u32 · value size u32
-//	meta     magic u32 · version u32 · page size u32 · flags u32 · root page u64 · sequence u64 · free list u64 ·
-//	         high water u64 · transaction u64 · FNV-1a of all that
-//	bucket   (a leaf's value) root page u64 · sequence u64 · when root is 0: a page
+//	page    id u64 · flags u16 · count u16 · overflow u32, then count elements, then keys and values
+//	branch  pos u32 · key size u32 · page u64 (pos counts from the element)
+//	leaf    flags u32 · pos u32 · key size u32 · value size u32
+//	meta    magic u32 · version u32 · page size u32 · flags u32 · root page u64 · sequence u64 · free list u64 ·
+//	        high water u64 · transaction u64 · FNV-1a of all that
+//	bucket  (a leaf's value) root page u64 · sequence u64 · when root is 0: a page
 const (
 	boltMagic      = 0xed0cdaed
 	boltHeader     = 16
@@ -56,7 +57,7 @@ func checkBolt(path string) error {
 	}
 	defer func() { _ = f.Close() }()
 	if err := awaitLock(path, func() error { return vfs.LockShared(f) }); err != nil {
-		return err // a file that another process is writing would look damaged
+		return err // a file that another process is writing would look corrupt
 	}
 	info, err := f.Stat()
 	if err != nil || info.Size() == 0 {

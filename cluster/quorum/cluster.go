@@ -11,7 +11,7 @@ import (
 // Proposal is what a node asks the leader to append: commands in the encoding of package metadata.
 // A proposal without commands is a barrier.
 type Proposal struct {
-	Proposer uint64 // identifies one start of the proposing process
+	Proposer uint64 // identifies one run of the proposing process
 	First    uint64 // number of the first command; the others follow
 	Term     uint64 // the leader's term; the proposal is void in any other
 	Commands [][]byte
@@ -30,10 +30,10 @@ const (
 	OutcomeInvalid   Outcome = 5 // the leader cannot decode the proposal
 )
 
-// ProposalResponse is the leader's answer to a Proposal.
+// ProposalResponse is the leader's response to a Proposal.
 type ProposalResponse struct {
 	Outcome  Outcome
-	Term     uint64            // the Raft term of the node that answers
+	Term     uint64            // the Raft term of the responding node
 	Leader   metadata.BrokerID // the leader as far as that node knows
 	Index    uint64
 	Rejected []int32 // positions of commands whose precondition did not hold

@@ -18,9 +18,10 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// testQuorum is a quorum of several nodes: over loopback, or over pipes when it is to live in a bubble of virtual time.
+// testQuorum is a quorum of several nodes. They are connected over loopback, or over pipes in a
+// synctest bubble.
 type testQuorum struct {
-	latency atomic.Int64 // how long each request is on its way, in nanoseconds
+	latency atomic.Int64 // latency of each request, in nanoseconds
 	t       testing.TB
 	pipes   bool
 	dirs    []string // one for each node; "" in memory
@@ -28,14 +29,14 @@ type testQuorum struct {
 	mu      struct {
 		sync.Mutex
 		nodes          map[metadata.BrokerID]*member
-		cut            map[direction]bool // neither streams nor proposals
-		lostResponses  map[direction]bool // answers to proposals get lost
-		blockedStreams map[direction]bool // streams alone are cut
+		cut            map[direction]bool // blocks both streams and proposals
+		lostResponses  map[direction]bool // responses to proposals are lost
+		blockedStreams map[direction]bool // blocks only streams
 		sent           map[direction]int  // writes to streams
 	}
 }
 
-// direction is a direction between two nodes: that of who dials.
+// direction is a one-way connection between two nodes, from the one that dials.
 type direction struct{ from, to metadata.BrokerID }
 
 // member is a running node and its port.
@@ -45,11 +46,11 @@ type member struct {
 	port net.Listener
 }
 
-// quorumConfig is what a trio is made of.
+// quorumConfig configures a testQuorum.
 type quorumConfig struct {
 	nodes       int
 	disk, pipes bool
-	tune        func(*Quorum) // before it runs
+	tune        func(*Quorum) // called before Run
 }
 
 func newTestQuorum(t testing.TB, s quorumConfig) *testQuorum {
@@ -73,11 +74,11 @@ func serverOf(n int) Server {
 
 func dirOf(n int) uuid.UUID { return uuid.UUID{0: 9, 15: byte(n)} }
 
-// begin starts nodes that form a quorum at once.
+// begin starts nodes that form a quorum immediately.
 func begin(t testing.TB, s quorumConfig) *testQuorum {
 	t.Helper()
 	tr := newTestQuorum(t, s)
-	for i := s.nodes; i >= 1; i-- { // the first of them hastens the election, which needs the others
+	for i := s.nodes; i >= 1; i-- { // node 1 campaigns immediately, so the others must be running first
 		tr.start(metadata.BrokerID(i), Options{Bootstrap: tr.servers}, s.tune)
 	}
 	return tr
@@ -115,7 +116,7 @@ func (tr *testQuorum) listen() net.Listener {
 	return testkit.ListenReserved(tr.t, "127.0.0.1")
 }
 
-// pipeListener is a port without a network.
+// pipeListener is a net.Listener for in-memory pipes.
 type pipeListener struct {
 	conns  chan net.Conn
 	closed chan struct{}
@@ -150,14 +151,14 @@ func (l *pipeListener) Close() error {
 
 func (l *pipeListener) Addr() net.Addr { return serverAddr("pipe") }
 
-// cut breaks or mends a way.
+// cut blocks or restores one direction between two nodes.
 func (tr *testQuorum) cut(from, to metadata.BrokerID, cut bool) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	tr.mu.cut[direction{from, to}] = cut
 }
 
-// isolate breaks or mends all ways of a node.
+// isolate blocks or restores all traffic to and from a node.
 func (tr *testQuorum) isolate(id metadata.BrokerID, cut bool) {
 	for other := metadata.BrokerID(1); other < 9; other++ {
 		tr.cut(id, other, cut)
@@ -244,7 +245,7 @@ func (tr *testQuorum) forwarder(from metadata.BrokerID) func(context.Context, me
 	}
 }
 
-// cutConn fails once its way is cut.
+// cutConn fails once its direction is blocked.
 type cutConn struct {
 	net.Conn
 	cut  func() bool
@@ -287,7 +288,7 @@ func (tr *testQuorum) leader() *member {
 	return leader
 }
 
-// followers are all but the leader of the moment.
+// followers returns all nodes except the current leader.
 func (tr *testQuorum) followers() []*member {
 	leader := tr.leader()
 	var out []*member
@@ -318,16 +319,17 @@ func (tr *testQuorum) awaitSameImage() {
 	}
 }
 
-// kill stops a node as the end of its process does, and forgets it.
+// kill stops a node as if its process had exited, and removes it from the test.
 func (tr *testQuorum) kill(m *member) {
 	tr.t.Helper()
 	tr.mu.Lock()
 	delete(tr.mu.nodes, m.id)
 	tr.mu.Unlock()
-	_ = m.stop() // what it says on its way is of no interest
+	_ = m.stop() // its error is irrelevant
 }
 
-// TestEveryNodeCanPropose: commands of any node take effect, answers have their types, and who proposed reads what it wrote.
+// The commands of any node take effect, errors keep their types, and a proposer reads its own
+// writes.
 func TestEveryNodeCanPropose(t *testing.T) {
 	for _, disk := range []bool{false, true} {
 		t.Run(fmt.Sprintf("disk=%v", disk), func(t *testing.T) {
@@ -386,7 +388,7 @@ func TestTwoCommandsShareAnEntry(t *testing.T) {
 	})
 }
 
-// TestBarrierRetriesAfterBrokenConnection: a node that starts waits for the log like this, while others may be starting too.
+// A starting node waits for the log with a barrier, while other nodes may be starting too.
 func TestBarrierRetriesAfterBrokenConnection(t *testing.T) {
 	testkit.Slow(t)
 	var broken atomic.Int32

@@ -9,11 +9,12 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// coalescer holds back AppendEntries requests without entries. Raft sends one every
-// Config.CommitTimeout, and that would be most of an idle leader's cost. Such a request waits for a
-// new entry or maxCoalesceDelay, and is then answered from what the follower has acknowledged; see
-// announce. Heartbeats, on which elections and the leader's lease depend, are only shifted to a
-// shared timer tick; see alignHeartbeat.
+// coalescer delays AppendEntries requests that have no entries. Raft sends one every
+// Config.CommitTimeout, which would be most of an idle leader's cost. Such a request waits for a
+// new entry or for maxCoalesceDelay. The transport then responds to it locally from what the
+// follower has already acknowledged, and sends commits separately; see announce. Heartbeats, on
+// which elections and the leader's lease depend, are only shifted to a shared timer tick; see
+// alignHeartbeat.
 type coalescer struct {
 	closed    <-chan struct{}
 	last      func() uint64 // index of the last entry written here
@@ -33,20 +34,21 @@ type follower struct {
 	// acked is a request without entries that follows the last entry which the follower has
 	// acknowledged, with the commit index that it knows. It is zero after a failure.
 	acked         raft.AppendEntriesRequest
-	lastHeartbeat time.Time // when the last heartbeat was answered; zero after a failure
+	lastHeartbeat time.Time // time of the last heartbeat response; zero after a failure
 	announcing    bool
 }
 
-// hasAllOf reports whether r, which has no entries, could only tell the follower of a commit.
+// hasAllOf reports whether the follower has all entries that precede the empty request r, so that r
+// could only carry a new commit index.
 func (f *follower) hasAllOf(r *raft.AppendEntriesRequest) bool {
 	return f.acked.Term == r.Term && f.acked.PrevLogEntry == r.PrevLogEntry
 }
 
 const (
-	// maxCoalesceDelay is how often a follower is told of the last commit again. A restarted follower may have lost acknowledged
-	// state, but its broken connection ends the delay too.
+	// maxCoalesceDelay is how often the last commit index is resent to a follower. A restarted
+	// follower may have lost acknowledged state, but its broken connection also ends the delay.
 	maxCoalesceDelay = 500 * time.Millisecond
-	// heartbeatInterval is the longest that Raft lets pass between two heartbeats to a follower.
+	// heartbeatInterval is Raft's maximum interval between two heartbeats to a follower.
 	heartbeatInterval = heartbeatTimeout / 5
 )
 
@@ -68,8 +70,9 @@ func isHeartbeat(r *raft.AppendEntriesRequest) bool {
 	return len(r.Entries) == 0 && r.PrevLogEntry == 0 && r.LeaderCommitIndex == 0
 }
 
-// delayEmpty blocks while r has no entry for the follower. It reports whether r need not be sent.
-// Raft then counts the follower as heard from, so that is allowed only while it answers heartbeats.
+// delayEmpty blocks while r has no entry for the follower, and reports whether r can be skipped.
+// Raft counts a skipped request as contact with the follower, so skipping is allowed only while the
+// follower responds to heartbeats.
 func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) (skip bool) {
 	if len(r.Entries) > 0 {
 		return false
@@ -89,7 +92,7 @@ func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) (
 	}
 	newEntry, began := q.mu.newEntry, time.Now()
 	q.mu.Unlock()
-	if q.last() <= r.PrevLogEntry { // the log may have moved before the wait was set up
+	if q.last() <= r.PrevLogEntry { // an entry may have been appended before the wait was set up
 		timeutil.SleepOrWake(q.closed, newEntry, maxCoalesceDelay)
 	}
 	q.mu.Lock()
@@ -101,9 +104,10 @@ func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) (
 	return skip
 }
 
-// alignHeartbeat delays a heartbeat until the next wall-clock tick shared by all followers and the process's other periodic work.
-// Wake-ups are the main cost of an idle process. Raft pauses for half to one interval between heartbeats, and alignment keeps the
-// pause within about one interval.
+// alignHeartbeat delays a heartbeat until the next wall-clock tick that is shared by all followers
+// and the process's other periodic work. Wake-ups are the main cost of an idle process. Raft waits
+// between half an interval and one interval between heartbeats, and the alignment keeps the total
+// within about one interval.
 func (q *coalescer) alignHeartbeat(to raft.ServerID) {
 	q.mu.Lock()
 	last := q.followerLocked(to).lastHeartbeat
@@ -153,7 +157,8 @@ func (q *coalescer) lastAckedIndex(by raft.ServerID) uint64 {
 	return q.followerLocked(by).acked.PrevLogEntry
 }
 
-// respondsToHeartbeats reports whether a follower has answered a heartbeat since the last failure.
+// respondsToHeartbeats reports whether a follower has responded to a heartbeat since the last
+// failure.
 func (q *coalescer) respondsToHeartbeats(id raft.ServerID) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// TestIdleLeaderSendsFewRequests: heartbeats, and hardly anything else.
+// An idle leader sends little more than heartbeats.
 func TestIdleLeaderSendsFewRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
@@ -37,7 +37,8 @@ func TestIdleLeaderSendsFewRequests(t *testing.T) {
 		const seconds = 60
 		before, term := sent(), leader.Term()
 		time.Sleep(seconds * time.Second)
-		// A heartbeat every 100 ms and what is held for 500 ms, to two followers.
+		// Each of two followers gets a heartbeat every 100 ms, and a delayed empty request every
+		// 500 ms.
 		if perSecond := (sent() - before) / seconds; perSecond < 2*(10+1) || perSecond > 2*(10+3) {
 			t.Errorf("%d requests a second", perSecond)
 		}
@@ -47,7 +48,8 @@ func TestIdleLeaderSendsFewRequests(t *testing.T) {
 	})
 }
 
-// TestNewEntriesAreNotDelayedByCoalescing: after a while without any, entries are committed at once, and followers learn of commits soon.
+// After an idle period, new entries are committed immediately, and followers learn of the commits
+// soon.
 func TestNewEntriesAreNotDelayedByCoalescing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
@@ -113,7 +115,8 @@ func TestEntriesAndCommitsEachTakeOneNetworkTrip(t *testing.T) {
 	})
 }
 
-// Raft counts a request that is answered for a follower as contact, on which its lease rests.
+// Raft counts a skipped request as contact with the follower, and the leader's lease depends on
+// that contact.
 func TestEmptyAppendIsSkippedOnlyForResponsiveFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newCoalescer(nil)
@@ -169,7 +172,8 @@ func TestReplacedLeaderAnnouncesNothing(t *testing.T) {
 	})
 }
 
-// TestRestartedFollowerReceivesCommitIndex: it has forgotten which commits it was told of, and must not wait for them.
+// A restarted follower has lost the commit index that it received, and must not have to wait for
+// it.
 func TestRestartedFollowerReceivesCommitIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newCoalescer(nil)
@@ -196,7 +200,8 @@ func TestRestartedFollowerReceivesCommitIndex(t *testing.T) {
 	})
 }
 
-// TestHeartbeatsToAllFollowersAreAligned: those to all followers, and none later than without that.
+// The heartbeats to all followers are sent together, and the alignment does not exceed the
+// heartbeat interval.
 func TestHeartbeatsToAllFollowersAreAligned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newCoalescer(nil)
@@ -213,7 +218,7 @@ func TestHeartbeatsToAllFollowersAreAligned(t *testing.T) {
 		q.recordResponse("b", beat, &raft.AppendEntriesResponse{}, nil)
 		q.recordResponse("c", beat, &raft.AppendEntriesResponse{}, nil)
 		at := time.Now()
-		for _, after := range []time.Duration{50, 70, 97} { // ms, as Raft draws them
+		for _, after := range []time.Duration{50, 70, 97} { // in ms, within Raft's random range
 			together := make(chan time.Time)
 			go func() { together <- send("c", 60*time.Millisecond) }()
 			b, c := send("b", after*time.Millisecond), <-together

@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// populatedDir is a directory with a snapshot and entries after it, and the image they make.
+// populatedDir returns a directory with snapshots and later entries, and the resulting image.
 func populatedDir(t testing.TB, snapshots int) (dir string, im *metadata.Image) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "raft")
@@ -38,7 +38,7 @@ func populatedDir(t testing.TB, snapshots int) (dir string, im *metadata.Image) 
 	return dir, im
 }
 
-// mustFailOpen opens a directory that must be refused.
+// mustFailOpen opens a directory that must be rejected, and returns the error.
 func mustFailOpen(t testing.TB, dir string) error {
 	t.Helper()
 	q, err := Open(Options{Dir: dir, LocalID: 1})
@@ -107,7 +107,7 @@ func TestCorruptSnapshotStopsTheNode(t *testing.T) {
 	}
 }
 
-// TestUnfinishedSnapshotIsNotCorruption: a kill while a snapshot is written leaves a directory with a temporary name.
+// A process that is killed while it writes a snapshot leaves a directory with a temporary name.
 func TestUnfinishedSnapshotIsNotCorruption(t *testing.T) {
 	dir, im := populatedDir(t, 1)
 	newest := newestSnapshotDir(t, dir)
@@ -140,7 +140,7 @@ func TestMissingEntriesStopTheNode(t *testing.T) {
 	})
 }
 
-// deleteEntries removes entries behind Raft's back.
+// deleteEntries deletes entries directly from the database, bypassing Raft.
 func deleteEntries(t testing.TB, dir string, which func(i, last uint64) bool) {
 	t.Helper()
 	s, err := openBoltStore(filepath.Join(dir, boltName), false)
@@ -165,7 +165,8 @@ func deleteEntries(t testing.TB, dir string, which func(i, last uint64) bool) {
 	}
 }
 
-// imageOrNil opens and applies what is there; nil when it is refused with a typed error.
+// imageOrNil opens a directory and applies its log. It returns nil if the directory is rejected
+// with a typed error.
 func imageOrNil(t testing.TB, dir string) *metadata.Image {
 	t.Helper()
 	q, err := Open(Options{Dir: dir, LocalID: 1})
@@ -184,8 +185,9 @@ func imageOrNil(t testing.TB, dir string) *metadata.Image {
 	return im
 }
 
-// TestBitFlipsAreDetectedOrHarmless damages the pages in use one bit at a time: the log is refused or leads to the same
-// image, never to another one. The first two pages are bbolt's own: it falls back from one to the other.
+// The test flips one bit at a time in the used pages. The log must either be rejected or yield the
+// same image, never a different one. The first two pages are bbolt's meta pages, and bbolt falls
+// back from one to the other.
 func TestBitFlipsAreDetectedOrHarmless(t *testing.T) {
 	testkit.Slow(t)
 	dir, im := populatedDir(t, 0)
@@ -241,7 +243,7 @@ func TestTruncatedLogIsRejected(t *testing.T) {
 			if size < 3*page {
 				wantCorruption(t, dir, boltName)
 			} else if got := imageOrNil(t, dir); got != nil && got.Checksum() != im.Checksum() {
-				// All that is in use may stand in the first pages.
+				// All used data may be in the first pages.
 				t.Errorf("opened with %d topics of %d", got.TopicCount(), im.TopicCount())
 			}
 		})
@@ -319,7 +321,8 @@ func TestLogIsLocked(t *testing.T) {
 	}
 }
 
-// TestInterruptedFirstStartupRecovers leaves what a kill between any two steps of the first start leaves.
+// The test recreates the files that a kill between any two steps of the first startup leaves
+// behind.
 func TestInterruptedFirstStartupRecovers(t *testing.T) {
 	openStore := func(t *testing.T, dir string) interface {
 		SetUint64(key []byte, v uint64) error
@@ -362,7 +365,8 @@ func TestInterruptedFirstStartupRecovers(t *testing.T) {
 	}
 }
 
-// TestLaterTermWithEmptyLogIsCorruption: a term above the first means that this server took part; its log was lost.
+// A term above 1 means that this server has taken part in the quorum, so an empty log must have
+// been lost.
 func TestLaterTermWithEmptyLogIsCorruption(t *testing.T) {
 	dir := t.TempDir()
 	s, err := openBoltStore(filepath.Join(dir, boltName), false)
@@ -430,7 +434,7 @@ func TestMostlyFreeFileIsCompacted(t *testing.T) {
 	}
 }
 
-// TestStoreNeverSkipsTheSync holds the options of the store.
+// The test checks the options of the bbolt store.
 func TestStoreNeverSkipsTheSync(t *testing.T) {
 	o := boltOptions()
 	if !o.NoFreelistSync || o.FreelistType != bbolt.FreelistMapType || o.InitialMmapSize != 1<<30 || o.NoGrowSync || o.NoSync {
@@ -442,7 +446,7 @@ func TestStoreNeverSkipsTheSync(t *testing.T) {
 	}
 }
 
-// TestStoredTermBelowLastEntryIsCorruption: such a server would vote twice.
+// Such a server could vote twice in one term.
 func TestStoredTermBelowLastEntryIsCorruption(t *testing.T) {
 	dir, _ := populatedDir(t, 0)
 	store, err := openBoltStore(filepath.Join(dir, boltName), false)

@@ -7,22 +7,22 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// An entry of the Raft log holds the proposals of several nodes, which the leader has batched. Each
-// proposal is called a run:
+// An entry of the Raft log holds a batch of proposals, which may come from several nodes. It has
+// one header for each proposal:
 //
-//	0 u8 · version u8 · runs uvarint · runs × (proposer u64 · first uvarint · term uvarint · commands uvarint) · commands
+//	0 u8 · version u8 · count uvarint · count × (proposer u64 · first uvarint · term uvarint · commands uvarint) · commands
 //
-// The commands of all runs are concatenated as package metadata encodes them. An entry that does
-// not begin with 0 holds only commands. Single-broker releases wrote such entries.
+// The commands of all proposals are concatenated in the encoding of package metadata. An entry that
+// does not begin with 0 holds only commands. Single-broker releases wrote such entries.
 const (
 	entryMark            = 0
 	entryVersion         = 1
 	maxProposalsPerEntry = maxBatchCommands
 )
 
-// proposalHeader describes one Proposal within an entry; the format calls it a run. All nodes skip
-// the proposal unless the entry has the term that this header names. The proposer therefore knows
-// the outcome once an entry of a newer term is applied.
+// proposalHeader describes one Proposal within an entry. All nodes skip the proposal unless the
+// entry has the term in this header. The proposer therefore knows the outcome once an entry of a
+// newer term is applied.
 type proposalHeader struct {
 	proposer uint64
 	first    uint64
@@ -45,7 +45,7 @@ func appendEntry(b []byte, headers []proposalHeader, commands ...[]byte) []byte 
 	return b
 }
 
-// decodeEntry decodes an entry of the Raft log. The result runs is empty if an old release wrote
+// decodeEntry decodes an entry of the Raft log. headers is empty if a single-broker release wrote
 // the entry. Errors: *metadata.CorruptError.
 func decodeEntry(b []byte) (headers []proposalHeader, cs []metadata.Command, err error) {
 	total := 0

@@ -19,7 +19,7 @@ type CorruptionError struct {
 
 func (e *CorruptionError) Error() string {
 	cause := e.Err.Error()
-	if errors.As(e.Err, new(*CorruptionError)) { // it already says which file is corrupt
+	if errors.As(e.Err, new(*CorruptionError)) { // it already names the corrupt file
 		return cause
 	}
 	if corrupt, ok := errors.AsType[*metadata.CorruptError](e.Err); ok {
@@ -30,8 +30,8 @@ func (e *CorruptionError) Error() string {
 
 func (e *CorruptionError) Unwrap() error { return e.Err }
 
-// readFailure wraps err in a *CorruptionError, unless the operating system failed to read a file that
-// exists. The difference matters, because people delete what is reported as damaged.
+// readFailure wraps err in a *CorruptionError, unless the operating system failed to read a file
+// that exists. The difference matters, because operators delete files that are reported as corrupt.
 func readFailure(path string, err error) error {
 	if errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s cannot be read: %w", path, err)
@@ -58,7 +58,7 @@ func withErrno(err error) error {
 }
 
 // IdentityError means that the directory belongs to another node or to none, or that its node is
-// none of the cluster's servers.
+// not a member of the quorum.
 type IdentityError struct{ Dir, Want, Have string }
 
 func (e *IdentityError) Error() string {
@@ -87,7 +87,7 @@ func (e *StallError) Error() string {
 	return fmt.Sprintf("write to the metadata log %s did not complete within %s", e.Path, e.After)
 }
 
-// ShutdownTimeoutError means that Raft did not stop in time, most likely since the disk hangs.
+// ShutdownTimeoutError means that Raft did not stop in time, most likely because the disk hangs.
 type ShutdownTimeoutError struct {
 	Dir   string
 	After time.Duration
@@ -122,7 +122,7 @@ type StoppedError struct{}
 
 func (e *StoppedError) Error() string { return "the metadata log is closed" }
 
-// BusyError refuses a proposal while too many proposals are queued.
+// BusyError means that a proposal was rejected because too many proposals are queued.
 type BusyError struct{ Waiting int }
 
 func (e *BusyError) Error() string {
@@ -138,7 +138,7 @@ func (e *NotSentError) Error() string {
 
 func (e *NotSentError) Unwrap() error { return e.Err }
 
-// MembershipError refuses a change of the quorum's members.
+// MembershipError means that a change of the quorum's members was rejected.
 type MembershipError struct {
 	Server string
 	Err    error
@@ -150,7 +150,7 @@ func (e *MembershipError) Error() string {
 
 func (e *MembershipError) Unwrap() error { return e.Err }
 
-// RemovedError means that this server was taken out of the quorum.
+// RemovedError means that this server was removed from the quorum.
 type RemovedError struct{ Server string }
 
 func (e *RemovedError) Error() string {

@@ -17,7 +17,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// TestReportDeadTriggersImmediateElection: with evidence the voters do not wait for 500 ms of silence; without it they do.
+// After ReportDead, the voters do not wait for the heartbeat timeout of 500 ms. Without it, they
+// do.
 func TestReportDeadTriggersImmediateElection(t *testing.T) {
 	for _, evidence := range []bool{true, false} {
 		t.Run(fmt.Sprintf("evidence=%v", evidence), func(t *testing.T) {
@@ -50,7 +51,7 @@ func TestReportDeadTriggersImmediateElection(t *testing.T) {
 	}
 }
 
-// TestFalseReportDeadLosesNoCommittedEntry: the leader lives.
+// The leader is reported as dead although it is alive.
 func TestFalseReportDeadLosesNoCommittedEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
@@ -60,7 +61,7 @@ func TestFalseReportDeadLosesNoCommittedEntry(t *testing.T) {
 		for _, m := range tr.all() {
 			m.ReportDead(metadata.BrokerID(7))
 			for _, other := range tr.followers() {
-				m.ReportDead(other.id) // it does not lead
+				m.ReportDead(other.id) // not the leader
 			}
 		}
 		time.Sleep(2 * time.Second)
@@ -79,7 +80,7 @@ func TestFalseReportDeadLosesNoCommittedEntry(t *testing.T) {
 	})
 }
 
-// TestLeaderTransfersLeadershipAtShutdown: the others do not wait for its silence, and proposals meanwhile come through.
+// The other nodes do not wait for the heartbeat timeout, and concurrent proposals succeed.
 func TestLeaderTransfersLeadershipAtShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
@@ -123,7 +124,7 @@ func TestLeaderTransfersLeadershipAtShutdown(t *testing.T) {
 	})
 }
 
-// TestShutdownWithoutSuccessorIsBounded: the wait is bounded.
+// The wait for a leadership transfer is bounded.
 func TestShutdownWithoutSuccessorIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
@@ -139,8 +140,8 @@ func TestShutdownWithoutSuccessorIsBounded(t *testing.T) {
 	})
 }
 
-// TestProposalsApplyAtMostOnceAcrossLeaderChanges: leaders come and go, answers get lost; whoever is told that its command was applied
-// finds it applied, and no command is applied twice.
+// Leaders change and responses are lost. Every command that is reported as applied must have been
+// applied, and no command may be applied twice.
 func TestProposalsApplyAtMostOnceAcrossLeaderChanges(t *testing.T) {
 	testkit.Slow(t)
 	for seed := range uint64(5) {
@@ -189,7 +190,7 @@ func changingLeaders(t *testing.T, seed uint64) {
 		case 0:
 			tr.isolate(id, true)
 		case 1:
-			_ = tr.leader().TransferLeadership(context.Background()) // it may have lost it
+			_ = tr.leader().TransferLeadership(context.Background()) // it may no longer be the leader
 		case 2:
 			tr.mu.Lock()
 			for other := metadata.BrokerID(1); other <= 3; other++ {
@@ -225,7 +226,7 @@ func changingLeaders(t *testing.T, seed uint64) {
 	}
 }
 
-// TestLeaderWithHungDiskIsReplaced: its heartbeats go on, its log does not.
+// The leader continues to send heartbeats, but cannot write its log.
 func TestLeaderWithHungDiskIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disks := map[metadata.BrokerID]*hangingStore{}
@@ -255,7 +256,7 @@ func TestLeaderWithHungDiskIsReplaced(t *testing.T) {
 	})
 }
 
-// TestFollowerCatchesUpAfterRejectedAppend: with pipelined replication it never would.
+// With pipelined replication, the follower would never catch up.
 func TestFollowerCatchesUpAfterRejectedAppend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disks := map[metadata.BrokerID]*failingStore{}
@@ -281,8 +282,9 @@ func TestFollowerCatchesUpAfterRejectedAppend(t *testing.T) {
 	})
 }
 
-// TestEveryNetworkPartitionOfThreeNodes: whatever ways are cut (one-way and bridges among them), as long as two nodes reach each other
-// and nobody else outvotes them, somebody leads and commits; and never more than one leader in a term.
+// The test blocks every combination of directions, including one-way and partial partitions. As
+// long as two nodes reach each other and are not outvoted, some node must lead and commit. No term
+// may have more than one leader.
 func TestEveryNetworkPartitionOfThreeNodes(t *testing.T) {
 	ways := []direction{{1, 2}, {2, 1}, {1, 3}, {3, 1}, {2, 3}, {3, 2}}
 	for mask := range 1 << len(ways) {
@@ -325,7 +327,7 @@ func TestEveryNetworkPartitionOfThreeNodes(t *testing.T) {
 	}
 }
 
-// TestRaftConfigValues holds what was measured and decided.
+// The test pins the Raft settings, which were chosen by measurement.
 func TestRaftConfigValues(t *testing.T) {
 	q := &Quorum{o: Options{Logger: discard()}, serverID: "1-a"}
 	c := q.config(nil)
@@ -343,10 +345,10 @@ func TestRaftConfigValues(t *testing.T) {
 	}
 }
 
-// TestAllProposalsCompleteAtShutdown: Raft answers no entry that it has handed to the machine when it stops. A goroutine
-// that waited for one would be found by the bubble.
+// When Raft stops, it does not complete the entries that it has handed to the state machine.
+// synctest would detect a goroutine that waits for one.
 func TestAllProposalsCompleteAtShutdown(t *testing.T) {
-	for range 20 { // what Raft's machine does first when it stops is drawn
+	for range 20 { // the order in which Raft's FSM goroutine stops is random
 		synctest.Test(t, func(t *testing.T) {
 			var gate atomic.Pointer[chan struct{}]
 			busy := func(uint64) {
@@ -361,7 +363,7 @@ func TestAllProposalsCompleteAtShutdown(t *testing.T) {
 			g := make(chan struct{})
 			gate.Store(&g)
 			var calls sync.WaitGroup
-			calls.Go(func() { _ = leader.AddNonvoter(context.Background(), serverOf(2).ID, index) }) // the machine is at it
+			calls.Go(func() { _ = leader.AddNonvoter(context.Background(), serverOf(2).ID, index) }) // keeps the state machine busy
 			synctest.Wait()
 			calls.Go(func() { _ = leader.Propose(context.Background(), topic(1)) })
 			synctest.Wait()

@@ -12,8 +12,9 @@ import (
 // fileCheckInterval is how often a server checks that its files are still there.
 const fileCheckInterval = 4 * time.Second
 
-// watchFiles stops this node if somebody removes or replaces its files. Writes to the open log
-// would still succeed, so it would go on to vote and to acknowledge entries that no start finds.
+// watchFiles stops this node if its files are removed or replaced. Writes to the open log would
+// still succeed, so the node would otherwise continue to vote and to acknowledge entries that are
+// lost at the next restart.
 func (q *Quorum) watchFiles(stop <-chan struct{}) {
 	for q.o.Dir != "" && timeutil.Sleep(stop, timeutil.UntilTick(time.Now(), fileCheckInterval)) {
 		name := q.replacedFile()
@@ -39,7 +40,7 @@ func (q *Quorum) replacedFile() string {
 	return ""
 }
 
-// FilesMissing reports whether a directory lacks the log of a server, or that server's id.
+// FilesMissing reports whether a directory is missing raft.db or the server-id file.
 func FilesMissing(dir string) bool {
 	_, noID := os.Stat(filepath.Join(dir, serverIDName))
 	_, noLog := os.Stat(filepath.Join(dir, boltName))

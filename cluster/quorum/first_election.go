@@ -9,23 +9,24 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// FirstElectionWait is how long a majority of voters that have all just started waits for the others.
+// FirstElectionWait is how long a majority of newly started voters waits for the remaining voters.
 const FirstElectionWait = 5 * time.Second
 
-// firstElection makes the newest log win when a whole cluster starts.
+// firstElection makes the newest log win the election when a whole cluster starts.
 //
-// Raft lets any majority elect a leader, because no disk forgets what it has acknowledged. Restored
-// disks have, so two older ones could outvote the newest. A voter that has not had a leader since
-// its start therefore needs the pre-votes of all voters, and a voter grants none to a log that is
-// older than its own. This only delays elections, so Raft's safety does not rest on it.
+// Raft lets any majority elect a leader, because it assumes that no disk loses what it has
+// acknowledged. Disks that were restored from snapshots break that assumption, so two older logs
+// could outvote the newest one. A voter that has not had a leader since its startup therefore needs
+// the pre-votes of all voters, and a voter grants none to a log that is older than its own. This
+// only delays elections, so Raft's safety does not depend on it.
 type firstElection struct {
 	over chan struct{} // closed once a majority suffices
 	end  func()        // closes over
 
 	mu struct {
 		sync.Mutex
-		granted    map[raft.ServerID]bool // each voter's last answer
-		majorityAt time.Time              // since when a majority answers
+		granted    map[raft.ServerID]bool // each voter's last response
+		majorityAt time.Time              // since when a majority has been responding
 	}
 }
 
@@ -36,8 +37,8 @@ func newFirstElection() *firstElection {
 	return e
 }
 
-// record notes a voter's answer, or that it gave none. It returns how long pre-votes must still be
-// held back.
+// record records a voter's response, or its failure to respond. It returns how much longer
+// pre-votes must be withheld.
 func (e *firstElection) record(from raft.ServerID, responded, granted bool, voters int, now time.Time) time.Duration {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -65,8 +66,8 @@ func (e *firstElection) record(from raft.ServerID, responded, granted bool, vote
 	return FirstElectionWait - waited
 }
 
-// mayCountPreVote reports whether Raft may count a voter's answer as a pre-vote. It blocks while that can
-// still change within this round of the election.
+// mayCountPreVote reports whether Raft may count a voter's response as a granted pre-vote. It
+// blocks while the result can still change within this round of the election.
 func (e *firstElection) mayCountPreVote(from raft.ServerID, responded, granted bool, voters int, closed <-chan struct{}) bool {
 	const round = 2 * electionTimeout
 	left := e.record(from, responded, granted, voters, time.Now())

@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// stateMachine is Raft's state machine (FSM and BatchingFSM), whose state is the metadata image. Raft
-// calls Apply, ApplyBatch, Restore and Snapshot from one goroutine. Any goroutine may read the
+// stateMachine is Raft's state machine (FSM and BatchingFSM), whose state is the metadata image.
+// Raft calls Apply, ApplyBatch, Restore and Snapshot from one goroutine. Any goroutine may read the
 // image that they publish.
 type stateMachine struct {
 	image      atomic.Pointer[metadata.Image]
@@ -199,9 +199,9 @@ func (c *deltaMerger) take() metadata.Delta {
 	return c.merger.Take()
 }
 
-// publish makes im the current image and tells the subscribers. Subscribers are notified even if
-// only the index has moved, as after a refused command, because callers may wait for a subscriber
-// to reach that index.
+// publish makes im the current image and notifies the subscribers. They are notified even if only
+// the index has advanced, as after a rejected command, because callers may wait for a subscriber to
+// reach that index.
 func (m *stateMachine) publish(im *metadata.Image, d metadata.Delta) {
 	m.subs.Lock()
 	defer m.subs.Unlock()

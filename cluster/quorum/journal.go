@@ -29,19 +29,22 @@ type database interface {
 	raft.StableStore
 }
 
-// journal is a raft.LogStore that appends with one write and one sync to a pre-written file, where
-// the database needs two syncs. When one half of the file is full, appends continue in the other,
-// and the entries of the first move to the database in the background.
+// journal is a raft.LogStore that puts a write-ahead log in front of the bbolt database raft.db.
+// Each commit of the database takes two syncs. An append to raft.journal, a pre-written file of
+// about 1 MiB, takes one write and one sync. When one half of the file is full, appends continue in
+// the other half, and the entries of the first move to the database in the background.
 //
 // The journal only ever continues the database's entries without a gap. Any other write first moves
 // all entries to the database, so a replay can be repeated and never restores a deleted entry.
 //
-// The first append creates the file in the background. A clean shutdown retires it, and so does the
-// first write after a crash or an error. Without a file, appends go directly to the database.
+// The first append creates the file in the background. A clean shutdown retires the journal, which
+// removes the file. After a crash, the next startup reads both files, and the first write retires
+// the journal. If the journal cannot be written, for example on a full disk, a warning is logged
+// and the next write retires it. Without a file, appends go directly to the database.
 //
 // Creation writes the file, the journalLink and the journalNotice, in this order. Retirement moves
 // the entries, clears the link, and removes the file and the notice. So if the notice exists, the
-// link must exist, and unless that is cleared, the file must too.
+// link must exist, and unless the link is cleared, the file must exist too.
 type journal struct {
 	db       database
 	fs       vfs.FS
@@ -51,12 +54,12 @@ type journal struct {
 
 	// writing serializes writes, and guards the fields below. Reads do not take it.
 	writing sync.Mutex
-	file    *journalFile // nil unless the journal takes appends
+	file    *journalFile // nil unless the journal accepts appends
 	round   uint64
-	pos     int64 // in the half of the round
+	pos     int64 // write position within the current round's half
 	writer  wal.Writer
 	task    chan taskResult // nil unless a background task has yet to be awaited
-	// mustRetire is set if a journal that takes no more appends may still be linked.
+	// mustRetire is set if a journal that accepts no more appends may still be linked.
 	mustRetire bool
 	failedAt   time.Time
 
@@ -262,7 +265,8 @@ func (j *journal) nextRound() {
 		if err := j.move(logs, journalLink{file.id, round + 1}); err != nil {
 			return taskResult{err: err}
 		}
-		// Old entries may hold credentials, which must not outlast their deletion from the database.
+		// Erase the old entries, because they may hold credentials that must not remain on disk
+		// after their deletion from the database.
 		return taskResult{err: wal.Zero(file.half(round), 0, used)}
 	})
 }
@@ -394,7 +398,7 @@ func (j *journal) close(clean bool) {
 	}
 }
 
-// fileReplaced reports whether somebody has removed or replaced the file while it is in use.
+// fileReplaced reports whether the journal file was removed or replaced while in use.
 func (j *journal) fileReplaced() bool {
 	created := j.created.Load()
 	if created == nil {

@@ -18,7 +18,7 @@ import (
 
 const (
 	journalName = "raft.journal"
-	// journalHalf is the size of each half of the journal. It takes 128 small appends.
+	// journalHalf is the size of each half of the journal. It holds 128 small appends.
 	journalHalf = 512 << 10
 	// journalHeader is the only commit of the journal's first block.
 	journalHeader = "Karst metadata log journal 1"
@@ -31,8 +31,8 @@ var journalKey = []byte("KarstJournal")
 // is retired: raft.db has all of its entries.
 type journalLink struct {
 	id wal.ID // random; the ID of the header
-	// round is the oldest round with entries that raft.db may lack. A round is one use of a half of
-	// the file. Rounds count from 1, and alternate between the halves.
+	// round is the oldest round with entries that raft.db may be missing. A round is one use of a
+	// half of the file. Rounds count from 1, and alternate between the halves.
 	round uint64
 }
 
@@ -49,7 +49,7 @@ func decodeJournalLink(b []byte) (l journalLink, ok bool) {
 }
 
 // journalFile is a header block followed by two halves. Each of the three has the format of a file
-// of package wal. The header proves that the file is the one that raft.db links to, since a half
+// of package wal. The header verifies that this is the file that raft.db links to, because a half
 // with another ID merely looks empty.
 type journalFile struct {
 	vfs.File

@@ -19,8 +19,8 @@ import (
 	"github.com/karstlog/karst/storage/wal"
 )
 
-// memDatabase stands in for bbolt: each write is atomic and durable. A write counts as two
-// operations of the disk, so that a crash can come before it or after it.
+// memDatabase is a fake bbolt database in which each write is atomic and durable. A write counts as
+// two disk operations, so that a crash can occur before or after it.
 type memDatabase struct {
 	*raft.InmemStore // as the raft.StableStore
 	disk             *vfs.Faulty

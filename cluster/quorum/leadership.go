@@ -12,7 +12,7 @@ type leadership struct {
 		sync.Mutex
 		leading bool
 		changed chan struct{}          // closed at the next change of leader
-		silent  map[raft.ServerID]bool // followers that do not answer this leader
+		silent  map[raft.ServerID]bool // followers that do not respond to this leader
 	}
 }
 
@@ -84,7 +84,7 @@ func (l *leadership) get() (leading bool, changed <-chan struct{}) {
 	return l.mu.leading, l.mu.changed
 }
 
-// isSilent reports whether a follower does not answer.
+// isSilent reports whether a follower has stopped responding to heartbeats.
 func (l *leadership) isSilent(peer raft.ServerID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

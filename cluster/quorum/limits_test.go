@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// proposeLargeEntry makes an entry of a quarter of a MiB that leaves the image as it is.
+// proposeLargeEntry appends an entry of 256 KiB that does not change the image.
 func proposeLargeEntry(t *testing.T, q *Quorum) {
 	t.Helper()
 	padding := map[string]string{"padding": strings.Repeat("x", 256<<10)}

@@ -32,7 +32,8 @@ type Server struct {
 	Suffrage Suffrage
 }
 
-// ServerID names a server. A broker that lost its directory becomes a new server, because it has forgotten its votes.
+// ServerID returns the Raft server id for a broker and its data directory. A broker that has lost
+// its directory becomes a new server, because it no longer knows how it has voted.
 func ServerID(broker metadata.BrokerID, dir uuid.UUID) string { return string(serverID(broker, dir)) }
 
 // ServerID returns this server's id in the quorum.
@@ -105,7 +106,7 @@ func (q *Quorum) Remove(ctx context.Context, server string, prevIndex uint64) er
 	return err
 }
 
-// notifyRemoved sends a removed server the log entries that it lacks, because Raft may stop
+// notifyRemoved sends a removed server the log entries that it is missing, because Raft may stop
 // replicating to it before the removal has been sent.
 func (q *Quorum) notifyRemoved(node *raft.Raft, to raft.ServerID) {
 	trans := q.trans.Load()
@@ -136,7 +137,7 @@ func (q *Quorum) notifyRemoved(node *raft.Raft, to raft.ServerID) {
 	}
 }
 
-// header begins a request that this server sends beside Raft.
+// header returns the header for a request that this package sends directly, bypassing Raft.
 func (q *Quorum) header() raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(q.serverID), Addr: []byte(q.serverID)}
 }
@@ -179,8 +180,9 @@ func runUntilCancelled(ctx context.Context, f func() error) error {
 	}
 }
 
-// TransferLeadership hands leadership to a voter that answers and writes, and returns when this node
-// no longer leads; nil if it was not the leader. It takes less than a second.
+// TransferLeadership transfers leadership to a voter that responds and can write, and returns when
+// this node is no longer the leader. It returns nil if this node was not the leader. It takes less
+// than a second.
 func (q *Quorum) TransferLeadership(ctx context.Context) error {
 	node := q.node.Load()
 	if node == nil || node.State() != raft.Leader {
@@ -193,7 +195,7 @@ func (q *Quorum) TransferLeadership(ctx context.Context) error {
 	return q.transfer(ctx, node, to)
 }
 
-// TransferLeadershipTo is TransferLeadership to the voter of a certain broker.
+// TransferLeadershipTo is TransferLeadership to the given broker, which must be a voter.
 func (q *Quorum) TransferLeadershipTo(ctx context.Context, to metadata.BrokerID) error {
 	node := q.node.Load()
 	if node == nil || node.State() != raft.Leader {
@@ -208,7 +210,8 @@ func (q *Quorum) TransferLeadershipTo(ctx context.Context, to metadata.BrokerID)
 }
 
 func (q *Quorum) transfer(ctx context.Context, node *raft.Raft, to raft.Server) error {
-	// A transfer may wait for a request without entries, and no new entry would release that.
+	// A transfer may wait for an empty request that the coalescer is delaying, and no new entry
+	// would arrive to release it.
 	if idle := q.coalescer.Load(); idle != nil {
 		resume := idle.suspend()
 		defer resume()
@@ -233,9 +236,9 @@ func TransferLeadershipWithRetry(ctx context.Context, q *Quorum) error {
 // writeProbeTimeout bounds the wait for the entry that shows which voters can write.
 const writeProbeTimeout = 200 * time.Millisecond
 
-// chooseNextLeader returns the voter with the longest log among those that answer. Raft itself
-// would take the longest log, even of a dead server. Heartbeats need no disk, so successor first
-// appends an entry to see whose disk works.
+// chooseNextLeader returns the responsive voter with the longest log. Raft itself would choose the
+// longest log even if its server is dead. Heartbeats do not involve the disk, so an entry is
+// appended first to see whose disk works.
 func (q *Quorum) chooseNextLeader(ctx context.Context, node *raft.Raft) (raft.Server, bool) {
 	voters := slices.DeleteFunc(configuration(node).Servers, func(s raft.Server) bool {
 		return s.Suffrage != raft.Voter || s.ID == q.serverID || q.leadership.isSilent(s.ID)
@@ -266,8 +269,9 @@ func configuration(node *raft.Raft) raft.Configuration {
 // takes two synced writes on each side, which is slow on a busy disk.
 const campaignStagger = 150 * time.Millisecond
 
-// ReportDead reports that a broker's process has exited. If it was the leader, the voters skip the heartbeat timeout: the first
-// campaigns at once, the next 150 ms later, and so on. ReportDead does not block.
+// ReportDead reports that a broker's process has exited. If it was the leader, the voters skip the
+// heartbeat timeout: the first campaigns immediately, the next 150 ms later, and so on. ReportDead
+// does not block.
 func (q *Quorum) ReportDead(id metadata.BrokerID) {
 	select {
 	case q.deadBrokers <- id:
@@ -310,7 +314,8 @@ func (q *Quorum) campaignDelay(node *raft.Raft, dead metadata.BrokerID) (delay t
 	return time.Duration(i) * campaignStagger, i >= 0
 }
 
-// campaignNow starts an election at once, by sending this server the TimeoutNow request of a leadership transfer.
+// campaignNow starts an election immediately, by sending this server the TimeoutNow request of a
+// leadership transfer.
 func (q *Quorum) campaignNow(node *raft.Raft) {
 	trans := q.trans.Load()
 	if trans == nil {
@@ -339,7 +344,8 @@ func (q *Quorum) watchMembership(stop <-chan struct{}) {
 	}
 }
 
-// IsExcluded reports whether this server's log ends with a configuration that lacks it.
+// IsExcluded reports whether the latest configuration in this server's log, committed or not, omits
+// this server.
 func IsExcluded(q *Quorum) bool {
 	node := q.node.Load()
 	if node == nil {
@@ -349,8 +355,9 @@ func IsExcluded(q *Quorum) bool {
 	return !self && len(voters) > 0
 }
 
-// IsResponding reports whether a server runs. Its broker may run without it, as after the loss of its
-// log. The probe is a request of term 0, which every server refuses without any change.
+// IsResponding reports whether a Raft server is running. Its broker may be running without it, for
+// example after the loss of its log. The probe is a pre-vote request with term 0, which every
+// server rejects without changing its state.
 func (q *Quorum) IsResponding(server string) bool {
 	trans := q.trans.Load()
 	return trans != nil && (*trans).(raft.WithPreVote).RequestPreVote(raft.ServerID(server), raft.ServerAddress(server),

@@ -17,7 +17,7 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// has tells how a node sees a server; false: it is no member.
+// has returns a server's suffrage as this node knows it, or false if the server is not a member.
 func (m *member) has(id string) (Suffrage, bool) {
 	servers, _ := m.Servers()
 	for _, s := range servers {
@@ -28,7 +28,7 @@ func (m *member) has(id string) (Suffrage, bool) {
 	return 0, false
 }
 
-// voters is how many a node knows of.
+// voters returns the number of voters that this node knows of.
 func (m *member) voters() int {
 	n := 0
 	servers, _ := m.Servers()
@@ -40,7 +40,7 @@ func (m *member) voters() int {
 	return n
 }
 
-// change makes a change of members with the index of the moment.
+// change makes a membership change, based on the current configuration index.
 func (m *member) change(t testing.TB, do func(ctx context.Context, server string, index uint64) error, server string) {
 	t.Helper()
 	_, index := m.Servers()
@@ -51,7 +51,7 @@ func (m *member) change(t testing.TB, do func(ctx context.Context, server string
 	}
 }
 
-// TestAQuorumGrowsAndShrinks: a node joins as nonvoter, becomes a voter, and is taken out while clients work.
+// A node joins as a nonvoter, becomes a voter and is removed, while clients keep proposing.
 func TestAQuorumGrowsAndShrinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTestQuorum(t, quorumConfig{nodes: 1, pipes: true})
@@ -78,7 +78,7 @@ func TestAQuorumGrowsAndShrinks(t *testing.T) {
 		for _, m := range tr.all() {
 			testkit.Eventually(t, "all know of three voters", func() bool { return m.voters() == 3 })
 		}
-		tr.isolate(1, true) // two of three go on
+		tr.isolate(1, true) // two of the three continue
 		tr.followersOf(1)[0].create(t, 200, 201)
 		tr.isolate(1, false)
 		tr.awaitSameImage()
@@ -100,7 +100,7 @@ func TestAQuorumGrowsAndShrinks(t *testing.T) {
 	})
 }
 
-// followersOf waits until somebody else than id leads and gives that one first.
+// followersOf waits until a node other than id is the leader, and returns that node first.
 func (tr *testQuorum) followersOf(id metadata.BrokerID) []*member {
 	var out []*member
 	testkit.Eventually(tr.t, "another node leads", func() bool {
@@ -114,7 +114,7 @@ func (tr *testQuorum) followersOf(id metadata.BrokerID) []*member {
 	return out
 }
 
-// TestLeaderCanBeRemoved: the others go on.
+// The remaining nodes continue without it.
 func TestLeaderCanBeRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
@@ -130,7 +130,8 @@ func TestLeaderCanBeRemoved(t *testing.T) {
 	})
 }
 
-// TestMembershipChangePreconditions: one at a time, by the leader, never without a voter.
+// Only the leader changes the membership, one change at a time, and a change must leave at least
+// one voter.
 func TestMembershipChangePreconditions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
@@ -164,7 +165,7 @@ func TestMembershipChangePreconditions(t *testing.T) {
 	})
 }
 
-// TestANodeIsFoundAtItsNewAddress: addresses are looked up when a node is dialled.
+// Addresses are looked up whenever a node is dialled.
 func TestANodeIsFoundAtItsNewAddress(t *testing.T) {
 	tr := begin(t, quorumConfig{nodes: 3, disk: true})
 	tr.leader().create(t, 0, 3)
@@ -179,8 +180,8 @@ func TestANodeIsFoundAtItsNewAddress(t *testing.T) {
 	}
 }
 
-// TestWipedNodeGetsNewServerID: it does not answer for the one it was, which may have voted; the old one is taken out,
-// then the new one comes in.
+// A wiped node must not respond as its former server, which may have voted. The old server is
+// removed, and then the new one is added.
 func TestWipedNodeGetsNewServerID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
@@ -201,7 +202,7 @@ func TestWipedNodeGetsNewServerID(t *testing.T) {
 	})
 }
 
-// TestStreamForAnotherServerIsClosed: a stream to another server, or to none, ends before Raft reads anything of it.
+// A stream that names another server, or none, is closed before Raft reads from it.
 func TestStreamForAnotherServerIsClosed(t *testing.T) {
 	for name, input := range map[string]string{
 		"another":  "\x03xyz",
@@ -212,7 +213,7 @@ func TestStreamForAnotherServerIsClosed(t *testing.T) {
 		s := newStreamLayer("me", &Network{})
 		here, there := net.Pipe()
 		go func() {
-			_, _ = io.WriteString(here, input) // the other end closes at will
+			_, _ = io.WriteString(here, input) // the other end may close at any time
 			_ = here.Close()
 		}()
 		go s.queueAccepted(there)
@@ -231,8 +232,8 @@ func TestStreamForAnotherServerIsClosed(t *testing.T) {
 	}
 }
 
-// TestNewVoterIsElectedBeforePromotionReachesAll: a promotion is committed by the leader and the promoted; the leader dies for good
-// before the third has heard of it. The two that are left make a majority, and elect.
+// The leader and the promoted node commit a promotion, and the leader fails permanently before the
+// third node has received it. The two remaining nodes form a majority, and must elect a leader.
 func TestNewVoterIsElectedBeforePromotionReachesAll(t *testing.T) {
 	for _, evidence := range []bool{true, false} {
 		for _, known := range []bool{true, false} { // whether the third knows the promoted one as a nonvoter
@@ -259,7 +260,7 @@ func testUnknownPromotion(t *testing.T, evidence, known bool) {
 		tr.awaitSameImage()
 	}
 	testkit.Eventually(t, "the third knows of both voters", func() bool { return third.voters() == 2 })
-	tr.blockStreams(leader.id, third.id, true) // from here on it hears nothing
+	tr.blockStreams(leader.id, third.id, true) // from now on, the third node receives nothing
 	leader.change(t, leader.AddVoter, promoted.ServerID())
 	if n := third.voters(); n != 2 {
 		t.Fatalf("the third knows of %d voters", n)
@@ -282,8 +283,8 @@ func testUnknownPromotion(t *testing.T, evidence, known bool) {
 	}
 }
 
-// TestUnknownCandidateNeedsNewerLog: who is no voter here is heard when its log is newer, and refused unseen otherwise, so
-// that a server that was taken out cannot raise the term.
+// A candidate that is not a voter here is considered only if its log is newer. Otherwise it is
+// rejected before its term is read, so that a removed server cannot raise the term.
 func TestUnknownCandidateNeedsNewerLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 2, pipes: true})

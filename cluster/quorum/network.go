@@ -218,7 +218,8 @@ func (q *Quorum) transport(storedTerm uint64) raft.Transport {
 	q.streams.Store(s)
 	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: s, Logger: raftLogger(q.o.Logger), MaxPool: streamPool, Timeout: rpcTimeout,
-		// Pipelined replication does not recover from an append that was refused once (hashicorp/raft issue 612).
+		// Pipelined replication does not recover after an append was rejected once (hashicorp/raft
+		// issue 612).
 		MaxRPCsInFlight: 1,
 	})
 	idle := newCoalescer(s.closed)
@@ -248,15 +249,16 @@ func (q *Quorum) flushAppends() {
 	}
 }
 
-// announceCommit tells the followers of a commit, if this server leads.
+// announceCommit sends the commit index to the followers, if this server is the leader.
 func (q *Quorum) announceCommit() {
 	if idle := q.coalescer.Load(); idle != nil {
 		idle.announce()
 	}
 }
 
-// transport requests no votes while this server's disk hangs: it could win the election but not append. Incoming requests pass
-// through filterVotes.
+// transport wraps Raft's network transport. It requests no votes while this server's disk hangs,
+// because the server could win the election but not append. Incoming requests pass through
+// filterVotes.
 type transport struct {
 	*raft.NetworkTransport
 	log       *logStore

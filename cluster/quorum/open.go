@@ -27,7 +27,8 @@ const (
 	lockTimeout = 250 * time.Millisecond
 	// mapBytes reserves address space, not memory. bbolt then need not remap, which would wait for readers.
 	mapBytes = 1 << 30
-	// A file of at least this size with three quarters free pages is compacted at start. bbolt never shrinks a file.
+	// A file of at least this size in which three quarters of the pages are free is compacted at
+	// startup. bbolt never shrinks a file.
 	compactBytes = 64 << 20
 )
 
@@ -100,7 +101,8 @@ func (q *Quorum) storedTerm() (uint64, error) {
 	return term, nil
 }
 
-// checkTerm refuses a stored term below that of the last entry. Such a server could vote in a past term.
+// checkTerm rejects a stored term below that of the last entry, because such a server could vote in
+// a past term.
 func (q *Quorum) checkTerm(last, snapshot uint64) error {
 	term, err := q.storedTerm()
 	if err != nil {
@@ -269,8 +271,8 @@ func (q *Quorum) removeUnfinished() {
 	}
 }
 
-// knownServerID reads the server-id file. It returns false if no start has written it yet.
-// A directory with that file must have a log too.
+// knownServerID reads the server-id file. It returns false if the file has not been written yet. A
+// directory with that file must also have a log.
 func (q *Quorum) knownServerID() (bool, error) {
 	path := filepath.Join(q.o.Dir, serverIDName)
 	f, err := readServerID(vfs.OS(), q.o.Dir)
@@ -316,7 +318,7 @@ func (q *Quorum) newServerID() error {
 	return vfs.SyncDirIfPossible(vfs.OS(), filepath.Dir(q.o.Dir)) // Dir itself may be new
 }
 
-// restoredSnapshot is the snapshot that was read at the start. Its index is 0 if there is none.
+// restoredSnapshot is the snapshot that was read at startup. Its index is 0 if there is none.
 type restoredSnapshot struct {
 	head  snapshotHeader
 	image *metadata.Image
@@ -324,8 +326,8 @@ type restoredSnapshot struct {
 }
 
 // restoreSnapshot reads the newest snapshot. Raft would fall back to an older snapshot if the
-// newest or its description cannot be read. Here both cases count as damage, since the log may no
-// longer reach back to the older snapshot.
+// newest one or its meta.json cannot be read. Here both cases count as corruption, because the log
+// may no longer reach back to the older snapshot.
 func (q *Quorum) restoreSnapshot() (restoredSnapshot, error) {
 	list, err := q.snaps.List()
 	if err != nil {
@@ -388,9 +390,9 @@ func (q *Quorum) newestSnapshot() (string, error) {
 	return newest, nil
 }
 
-// bootstrap writes the first entry of an empty log, the first configuration: Options.Bootstrap, or
-// this node as the one voter. If the first start crashed after it wrote the term but before it
-// wrote that entry, bootstrap runs again. That is safe, because the node cannot have voted yet.
+// bootstrap writes the initial configuration as the first entry of an empty log: Options.Bootstrap,
+// or this node as the only voter. If the first startup crashed after it wrote the term but before
+// it wrote that entry, bootstrap runs again. That is safe, because the node cannot have voted yet.
 func (q *Quorum) bootstrap(snapshot uint64) error {
 	last, err := q.log.LastIndex()
 	if err != nil || last > 0 || snapshot > 0 || q.o.Network != nil && len(q.o.Bootstrap) == 0 {

@@ -36,8 +36,8 @@ func (q *Quorum) Propose(ctx context.Context, cs ...metadata.Command) error {
 	return errors.Join(errs...)
 }
 
-// ProposeEach is Propose with one answer for each command. The commands do not depend on each other: one that is refused
-// does not keep the others from being applied.
+// ProposeEach is Propose with one result for each command. The commands are independent: a rejected
+// one does not keep the others from being applied.
 func (q *Quorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error {
 	errs := make([]error, len(cs))
 	encoded, of := make([][]byte, 0, len(cs)), make([]int, 0, len(cs))
@@ -60,12 +60,13 @@ func (q *Quorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error
 	return errs
 }
 
-// ProposeWith proposes a command on the leader, and a second one in the same entry. The function
-// second makes that from the image before the entry and the index that the entry is expected to get,
-// or returns nil. It must not block. Neither command may need a level above metadata.MinLevel.
+// ProposeWith proposes two commands in the same entry, on the leader. The function second builds
+// the second command from the image before the entry and the index that the entry is expected to
+// get, or returns nil. It must not block. Neither command may need a level above metadata.MinLevel.
 //
-// It reports whether the second command was applied, and returns the first one's error, as Propose.
-// It does not wait for a leader, and returns *NotLeaderError unless this node is one.
+// ProposeWith reports whether the second command was applied, and returns the first one's error
+// like Propose. It does not wait for a leader, and returns *NotLeaderError unless this node is the
+// leader.
 func (q *Quorum) ProposeWith(ctx context.Context, first metadata.Command,
 	second func(im *metadata.Image, index uint64) metadata.Command,
 ) (both bool, err error) {
@@ -175,7 +176,8 @@ func (q *Quorum) proposeAsLeader(ctx context.Context, term uint64, commands [][]
 	return q.abandonAttempt(a, ctx.Err(), sent)
 }
 
-// abandonAttempt abandons an attempt. If the attempt has meanwhile got a result, that result is returned.
+// abandonAttempt ends an attempt with err. If the attempt has received a result in the meantime,
+// that result is returned instead.
 func (q *Quorum) abandonAttempt(a *proposalAttempt, err error, sent bool) attemptResult {
 	if sent {
 		err = &UnknownOutcomeError{err}
@@ -189,7 +191,7 @@ func (q *Quorum) headerOf(a *proposalAttempt) proposalHeader {
 	return proposalHeader{proposer: q.machine.proposer, first: a.first, term: a.term, commands: len(a.commands)}
 }
 
-// awaitLeader returns who leads, and the term, as far as this node knows.
+// awaitLeader waits until this node knows a leader, and returns the leader and the term.
 func (q *Quorum) awaitLeader(ctx context.Context) (metadata.BrokerID, uint64, error) {
 	for {
 		if err := ctx.Err(); err != nil {
@@ -248,7 +250,7 @@ func (q *Quorum) forwardToLeader(ctx context.Context, leader metadata.BrokerID, 
 	switch resp.Outcome {
 	case OutcomeApplied:
 		if resp.Index <= before.Index {
-			timeutil.Sleep(ctx.Done(), staleLeaderGrace) // a guard that has entries to compare also tells the leader
+			timeutil.Sleep(ctx.Done(), staleLeaderGrace) // give rollbackDetector time to notify the leader too
 			q.fail(errMissingEntry(before))
 			break
 		}

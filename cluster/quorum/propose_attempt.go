@@ -9,19 +9,21 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// proposalAttempt is one Proposal of this node in flight. The node learns the outcome as it applies
+// proposalAttempt is one in-flight Proposal of this node. The node learns the outcome as it applies
 // the log:
 //
-//   - The entry arrives in the proposal's term: each command has its result.
-//   - It arrives in another term, or an entry of a newer term arrives first: it never takes effect and is retried.
-//   - A snapshot replaces the entries: the leader's response decides. Without one the outcome is unknown.
+//   - If the entry arrives in the proposal's term, each command has its result.
+//   - If it arrives in another term, or an entry of a newer term arrives first, the proposal never
+//     takes effect and is retried.
+//   - If a snapshot replaces the entries, the leader's response decides. Without a response, the
+//     outcome is unknown.
 //
-// The mutex of attempts guards the mutable fields.
+// The mutex of attemptTracker guards the mutable fields.
 type proposalAttempt struct {
 	first, term uint64
 	commands    [][]byte
-	done        chan struct{} // closed when verdict is set
-	settled     func()        // called when verdict is set; may be nil
+	done        chan struct{} // closed when result is set
+	settled     func()        // called when result is set; may be nil
 	result      attemptResult
 
 	response        *ProposalResponse // set once the leader has reported the proposal as applied
@@ -104,8 +106,8 @@ func (as *attemptTracker) recordLeaderResponse(a *proposalAttempt, resp Proposal
 	}
 }
 
-// resultFromResponse builds an attempt's result from the leader's response, which omits why a command
-// was refused.
+// resultFromResponse builds an attempt's result from the leader's response, which omits why a
+// command was rejected.
 func (a *proposalAttempt) resultFromResponse() attemptResult {
 	v := attemptResult{errs: make([]error, max(1, len(a.commands)))}
 	for _, i := range a.response.Rejected {

@@ -18,7 +18,7 @@ func encoded(cs ...metadata.Command) [][]byte {
 	return out
 }
 
-// resultOf is the verdict, if there is one.
+// resultOf returns an attempt's result, or nil if it has none yet.
 func resultOf(a *proposalAttempt) *attemptResult {
 	select {
 	case <-a.done:
@@ -28,7 +28,7 @@ func resultOf(a *proposalAttempt) *attemptResult {
 	}
 }
 
-// machineOf is a machine whose proposer is 7.
+// machineOf returns a state machine whose proposer id is 7.
 func machineOf() *stateMachine {
 	m := newMachine(metadata.Empty(), func(error) {})
 	m.proposer = 7
@@ -39,7 +39,7 @@ func (m *stateMachine) entry(index, term uint64, spans []proposalHeader, command
 	m.ApplyBatch([]*raft.Log{{Index: index, Term: term, Type: raft.LogCommand, Data: appendEntry(nil, spans, commands...)}})
 }
 
-// TestAttemptOutcomeFollowsFromAppliedLog walks through all that may become of an attempt.
+// The test covers every possible outcome of an attempt.
 func TestAttemptOutcomeFollowsFromAppliedLog(t *testing.T) {
 	for name, c := range map[string]struct {
 		happens func(m *stateMachine, a *proposalAttempt)
@@ -128,7 +128,7 @@ func TestAttemptOutcomeFollowsFromAppliedLog(t *testing.T) {
 	}
 }
 
-// restore puts a snapshot in place of the entries up to index.
+// restore replaces the entries up to index with a snapshot.
 func restore(m *stateMachine, index uint64) {
 	im, _, err := metadata.Empty().Apply(index, topic(4))
 	if err != nil {
@@ -138,7 +138,7 @@ func restore(m *stateMachine, index uint64) {
 	m.attempts.recordSnapshotRestore(index)
 }
 
-// TestProposalFromOlderTermIsSkippedByAllNodes: who did not propose them skips them as well.
+// Nodes other than the proposer also skip the commands.
 func TestProposalFromOlderTermIsSkippedByAllNodes(t *testing.T) {
 	m := machineOf()
 	m.entry(5, 4, []proposalHeader{{8, 1, 3, 1}, {9, 1, 4, 1}, {8, 2, 0, 1}}, encoded(topic(1), topic(2), topic(3))...)
@@ -147,7 +147,6 @@ func TestProposalFromOlderTermIsSkippedByAllNodes(t *testing.T) {
 	}
 }
 
-// TestAttemptInPastTermEndsImmediately are settled at once.
 func TestAttemptInPastTermEndsImmediately(t *testing.T) {
 	m := machineOf()
 	m.entry(5, 3, nil)
@@ -160,7 +159,7 @@ func TestAttemptInPastTermEndsImmediately(t *testing.T) {
 	}
 }
 
-// TestAppliedEntriesAreSkippedAfterRaftRestart: Raft replays its log when it begins anew in the same process.
+// Raft replays its log when it restarts within the same process.
 func TestAppliedEntriesAreSkippedAfterRaftRestart(t *testing.T) {
 	m := machineOf()
 	for range 2 {
@@ -172,7 +171,7 @@ func TestAppliedEntriesAreSkippedAfterRaftRestart(t *testing.T) {
 	}
 }
 
-// TestEntriesOfSingleBrokerReleasesAreApplied are commands alone.
+// Such entries consist of commands without proposal headers.
 func TestEntriesOfSingleBrokerReleasesAreApplied(t *testing.T) {
 	data := bytes.Join(encoded(topic(1), topic(2)), nil)
 	spans, cs, err := decodeEntry(data)
@@ -181,7 +180,8 @@ func TestEntriesOfSingleBrokerReleasesAreApplied(t *testing.T) {
 	}
 }
 
-// FuzzEntry: whatever stands in an entry is read or refused, and what is read is written the same.
+// Arbitrary bytes are either decoded as an entry or rejected, and a decoded entry encodes to the
+// same bytes.
 func FuzzEntry(f *testing.F) {
 	f.Add(appendEntry(nil, nil))
 	f.Add(appendEntry(nil, []proposalHeader{{1 << 60, 5, 3, 1}, {2, 1 << 40, 3, 0}, {3, 9, 3, 2}}, encoded(topic(1), topic(2), topic(3))...))
@@ -202,7 +202,8 @@ func FuzzEntry(f *testing.F) {
 	})
 }
 
-// FuzzSnapshotHeader: a head is read or is damage; a snapshot without one is the image alone.
+// A header is either decoded or reported as corrupt. A snapshot without a header consists only of
+// the image.
 func FuzzSnapshotHeader(f *testing.F) {
 	im, _, _ := metadata.Empty().Apply(4, topic(1))
 	var b bytes.Buffer

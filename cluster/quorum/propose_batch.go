@@ -43,7 +43,7 @@ func (p *proposal) bytes() int {
 	return n
 }
 
-// queue holds proposals in the order they came.
+// queue holds proposals in order of arrival.
 type queue struct {
 	mu struct {
 		sync.Mutex
@@ -82,7 +82,7 @@ func (q *queue) cancel(p *proposal) (sent bool) {
 	return p.sent
 }
 
-// close makes the queue refuse new proposals. batchProposals still answers the queued proposals.
+// close makes the queue reject new proposals. batchProposals still responds to the queued ones.
 func (q *queue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -124,8 +124,9 @@ func (q *queue) queuedCommands() int {
 	return q.mu.commands
 }
 
-// HandlePropose appends another node's proposal to the log, if this node leads in the proposal's
-// term. The callback answer is called once, from any goroutine; HandlePropose does not wait.
+// HandlePropose appends another node's proposal to the log, if this node is the leader in the
+// proposal's term. The callback resp is called once, from any goroutine; HandlePropose does not
+// wait for it.
 func (q *Quorum) HandlePropose(p Proposal, resp func(ProposalResponse)) {
 	out := ProposalResponse{Outcome: OutcomeNotLeader, Term: q.Term()}
 	out.Leader, _ = q.Leader()
@@ -205,7 +206,7 @@ func (q *Quorum) needsEmptyEntry(term uint64) bool {
 	return q.o.Network != nil || q.machine.attempts.hasPendingBeforeTerm(term)
 }
 
-// rejectProposals answers proposals that were not appended to the log.
+// rejectProposals responds to proposals that were not appended to the log.
 func (q *Quorum) rejectProposals(items []*proposal) {
 	resp := ProposalResponse{Outcome: OutcomeNotLeader, Term: q.Term()}
 	resp.Leader, _ = q.Leader()
@@ -227,7 +228,8 @@ func (q *Quorum) respondToProposer(p *proposal, a ProposalResponse, err error) {
 	}
 }
 
-// appendAsOneEntry puts proposals into one entry, waits until it is applied, and answers them.
+// appendAsOneEntry puts proposals into one entry, waits until it is applied, and responds to their
+// proposers.
 func (q *Quorum) appendAsOneEntry(items []*proposal) {
 	begin := time.Now()
 	headers := make([]proposalHeader, 0, len(items))

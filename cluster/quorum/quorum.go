@@ -1,14 +1,33 @@
-// Package quorum replicates the metadata log. It wraps hashicorp/raft and exposes no type of that
-// library. Callers read the current metadata image, propose commands, and wait for earlier commands
-// with a barrier.
+// Package quorum replicates the metadata log with Raft. It wraps hashicorp/raft and exposes no type
+// of that library. Callers read the current metadata image, subscribe to changes, propose commands,
+// and wait for earlier commands with a barrier.
 //
-// Every node may propose; followers forward to the leader (Network.Forward, HandlePropose). A proposal completes when the proposer
-// itself applies it. So the errors of Apply need no encoding, and a proposer reads its own writes. A node without a Network is the
-// only member and opens no port.
+// # Proposals
+//
+// Every node may propose. Followers forward to the leader (Network.Forward, HandlePropose), which
+// batches concurrent proposals into one entry. A proposal completes when the proposer itself
+// applies it. So the errors of Apply need no encoding, and a proposer reads its own writes. A node
+// without a Network is the only member and opens no port.
+//
+// Raft's empty requests are delayed for up to 500 ms, so that an idle process seldom wakes up; see
+// coalescer.
+//
+// # Storage
+//
+// The log is stored in a bbolt database, raft.db, in which each commit takes two syncs. Appends
+// therefore go to raft.journal, which needs only one, and move to the database in the background;
+// see journal. A clean shutdown removes the journal, and the startup after a crash reads both
+// files. While the journal exists, the server-id file begins with a notice that keeps release 0.8.0
+// from starting without the journal's entries; see journalNotice.
 //
 // A snapshot is taken after 16 MiB of entries, or after the size of the last snapshot if that is
-// more. So the log stays bounded, and snapshots cost no more than the log. Raft's empty requests
-// wait up to 500 ms, so that an idle process seldom wakes.
+// more. So the log stays bounded, and snapshots cost no more than the log; see trimmer.
+//
+// # Failures that Raft does not handle
+//
+// A leader whose disk hangs steps down (logStore). Corrupt or deleted files stop the node
+// (CorruptionError). firstElection and rollbackDetector protect against disks that were restored
+// from older snapshots. Recover rebuilds a quorum that has lost its majority.
 package quorum
 
 import (
@@ -36,14 +55,15 @@ import (
 const (
 	heartbeatTimeout = 500 * time.Millisecond
 	electionTimeout  = 500 * time.Millisecond
-	// leaderLease is how long a leader stays without answers from a majority. It is the longest that
-	// Raft allows, since it must cover the round trip to a far zone. No read relies on it.
+	// leaderLease is how long a leader remains leader without responses from a majority. It is the
+	// longest that Raft allows, because it must cover the round trip to a distant zone. No read
+	// relies on it.
 	leaderLease = heartbeatTimeout
-	// commitTimeout is Raft's pause before a request without entries. A follower waits for that only
-	// after a failure; see announce.
+	// commitTimeout is Raft's delay before it sends a request without entries. A follower depends
+	// on such a request only after a failure; see announce.
 	commitTimeout = 5 * time.Millisecond
-	// TrailingEntries is how many entries stay in the log after a snapshot, so that a follower that was
-	// away for a minute needs no snapshot. Fewer stay if they are large; see trimmer.
+	// TrailingEntries is how many entries stay in the log after a snapshot, so that a follower that
+	// was down for a minute needs no snapshot. Fewer stay if they are large; see trimmer.
 	TrailingEntries   = 100_000
 	snapshotThreshold = 20_000
 	snapshotInterval  = 30 * time.Second
@@ -61,7 +81,7 @@ type Options struct {
 	// Dir holds raft.db, raft.journal, snapshots/ and server-id. If it is empty, everything is in
 	// memory and ends with the process.
 	Dir string
-	// LocalID is this node's id. A directory that belongs to another id is refused.
+	// LocalID is this node's id. A directory that belongs to another id is rejected.
 	LocalID metadata.BrokerID
 	// DirID is the directory part of a new server's id; see ServerID. Zero: a random one.
 	DirID uuid.UUID
@@ -73,15 +93,17 @@ type Options struct {
 	Bootstrap []Server
 	Logger    *slog.Logger
 	Registry  prometheus.Registerer // nil: metrics are not registered
-	// Fatal is called once, from any goroutine, when this node must not go on: its log is damaged or its disk does not
-	// come back. Run returns the same error, but a process stuck in I/O may not get that far.
+	// Fatal is called once, from any goroutine, when this node must stop, for example because its
+	// log is corrupt or its disk stays unresponsive. Run returns the same error, but a process that
+	// is stuck in I/O may not get that far.
 	Fatal func(error)
 	// StoreTimeout is how long one write to the log may take before this node steps down as leader. 0: 5 s.
 	StoreTimeout time.Duration
 	// StallLimit is how long one write may take before it is fatal. 0: 60 s. Neither counts time in which the process did not run.
 	StallLimit time.Duration
 	Random     io.Reader // nil: crypto/rand
-	// Writing is called before each write of entries, and its result after it. It may be nil.
+	// Writing is called before each write of entries, and the function that it returns is called
+	// after the write. It may be nil.
 	Writing func() (done func())
 	// OnTopics sees every change of topics after the snapshot that Open has restored, including
 	// changes that a Subscription would merge with later ones. It must not block. It may be nil.
@@ -91,25 +113,27 @@ type Options struct {
 	OnDeletion func(index uint64, before *metadata.Image, t *metadata.Topic)
 	// OnChange is like OnDeletion for every command that takes effect. c is nil for a snapshot.
 	OnChange func(before, after *metadata.Image, c metadata.Command, topics []metadata.TopicChange)
-	// Applied is the newest result of Quorum.Applied that the caller has kept from an earlier run. A
-	// leader that lacks it is fatal (*RollbackError); see also CheckApplied.
+	// Applied is the newest result of Quorum.Applied that the caller has stored in an earlier run.
+	// It is fatal if a leader is missing that entry (*RollbackError); see also CheckApplied.
 	Applied Position
-	// OnApplied is called after entries were applied. OnRollback is called on a leader, with a broker
-	// that stops because this leader lacks its entries. They must not block, and may be nil.
+	// OnApplied is called after entries were applied. OnRollback is called on a leader, with the id
+	// of a broker that is stopping because this leader is missing its entries. They must not block,
+	// and may be nil.
 	OnApplied  func()
 	OnRollback func(metadata.BrokerID)
 
 	readOnly bool // Open changes nothing in Dir, and Run must not be called
 }
 
-// Quorum is this node's part in the metadata log. Open restores the last snapshot; Run applies what came after it.
+// Quorum is this node's replica of the metadata log. Open restores the last snapshot, and Run
+// applies the entries after it.
 type Quorum struct {
 	o             Options
 	serverID      raft.ServerID
 	log           *logStore
 	journal       *journal    // nil in memory
 	writable      bool        // Open has succeeded, and Dir may be changed
-	file          fs.FileInfo // of the log as Open found it; nil in memory
+	file          fs.FileInfo // raft.db as Open found it; nil in memory
 	stable        raft.StableStore
 	snaps         raft.SnapshotStore
 	machine       *stateMachine
@@ -125,7 +149,7 @@ type Quorum struct {
 	halted        atomic.Pointer[chan struct{}] // closed when the Raft instance has stopped
 	batcherDone   chan struct{}                 // closed when batchProposals has returned
 	restart       chan struct{}                 // capacity 1: Raft must restart
-	fresh         bool                          // this start has written the first configuration
+	fresh         bool                          // this run has written the first configuration
 	readAhead     []addressChange               // set by Open; see Addresses
 	stateAtOpen   StateAtOpen                   // set by Open
 	tune          func(*raft.Config)            // set only by tests, before Run
@@ -139,9 +163,9 @@ type Quorum struct {
 	closeErr  error
 }
 
-// Open opens the log and restores the image of its newest snapshot. It starts nothing. Errors: *CorruptionError when what is
-// on disk is not what was written, *IdentityError when it belongs to another node, *LockedError when another process has
-// it, others from the file system.
+// Open opens the log and restores the image of its newest snapshot. It starts nothing. Errors:
+// *CorruptionError if the files are corrupt, *IdentityError if they belong to another node,
+// *LockedError if another process has them open, and file system errors.
 func Open(o Options) (*Quorum, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -175,8 +199,8 @@ func (q *Quorum) fail(err error) {
 	})
 }
 
-// Run runs Raft until ctx ends or a fatal error occurs, and stops its goroutines. A leader first hands leadership over. It may be
-// called once.
+// Run runs Raft until ctx ends or a fatal error occurs, and then stops its goroutines. A leader
+// first transfers its leadership. Run may be called only once.
 func (q *Quorum) Run(ctx context.Context) error {
 	stop := make(chan struct{})
 	q.log.enableWriter()
@@ -319,7 +343,7 @@ func (q *Quorum) config(notify chan<- bool) *raft.Config {
 	c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = TrailingEntries, snapshotThreshold, snapshotInterval
 	c.NoSnapshotRestoreOnStart = true // Open has restored it, with stricter checks
 	c.NotifyCh = notify
-	c.ShutdownOnRemove = false // machine handles a removal, also on a follower
+	c.ShutdownOnRemove = false // stateMachine handles a removal, also on a follower
 	c.Logger = raftLogger(q.o.Logger)
 	c.NoLegacyTelemetry = true
 	if q.tune != nil {
@@ -408,7 +432,7 @@ func (q *Quorum) LeadershipChanged() <-chan struct{} {
 	return changed
 }
 
-// Term is Raft's term. It never goes back.
+// Term returns Raft's current term. It never decreases.
 func (q *Quorum) Term() uint64 {
 	node := q.node.Load()
 	if node == nil {

@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// running is a Quorum with its Run.
+// running is a Quorum whose Run is in progress.
 type running struct {
 	*Quorum
 	stop func() error // ends Run and closes
@@ -87,7 +87,8 @@ func (r *running) create(t testing.TB, from, to int) {
 	}
 }
 
-// wantImageAfterReopen opens a directory, waits until the log is applied, and compares with an image.
+// wantImageAfterReopen opens a directory, waits until the log is applied, and compares the image
+// with want.
 func wantImageAfterReopen(t testing.TB, dir string, want *metadata.Image) {
 	t.Helper()
 	r := start(t, Options{Dir: dir})
@@ -138,7 +139,7 @@ func TestRestartKeepsTheImage(t *testing.T) {
 	}
 }
 
-// child proposes topics and says which were acknowledged, until it is killed.
+// child proposes topics and prints the acknowledged ones, until it is killed.
 func child(dir string) {
 	q, err := Open(Options{Dir: dir, LocalID: 1})
 	if err != nil {
@@ -183,7 +184,7 @@ func TestKilledProcessLosesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		for lines.Scan() {
-			acked++ // said before the signal came
+			acked++ // printed before the signal arrived
 		}
 		_ = cmd.Wait() // killed
 	}
@@ -198,7 +199,8 @@ func TestKilledProcessLosesNothing(t *testing.T) {
 	}
 }
 
-// TestSnapshotUnderLoad takes snapshots while more is proposed: snapshot and the rest of the log are the image.
+// The test takes snapshots during proposals. Each snapshot and the rest of the log must together
+// yield the image.
 func TestSnapshotUnderLoad(t *testing.T) {
 	dir := t.TempDir()
 	r := start(t, Options{Dir: dir})
@@ -287,7 +289,7 @@ func TestEachCommandGetsItsOwnResult(t *testing.T) {
 	}
 }
 
-// TestNamesNeedNotBeUTF8: what a client sends comes back as it was.
+// The bytes that a client sends are returned unchanged.
 func TestNamesNeedNotBeUTF8(t *testing.T) {
 	r := start(t, Options{})
 	group := metadata.Resource{Type: metadata.ResourceGroup, Name: "g\xff\x00"}
@@ -327,7 +329,7 @@ func TestProposalsWaitForRunAndEndWithIt(t *testing.T) {
 	}
 }
 
-// TestProposalCancelledInQueueIsNotSent: what was given up before it was sent is not proposed later.
+// A proposal that was cancelled before it was sent must not be proposed later.
 func TestProposalCancelledInQueueIsNotSent(t *testing.T) {
 	q, err := Open(Options{LocalID: 1})
 	if err != nil {
@@ -365,8 +367,8 @@ func TestQueueIsBounded(t *testing.T) {
 	}
 }
 
-// TestLeadershipFlappingDoesNotBlockRaft: Raft blocks when nobody takes what it says about leadership; a thousand changes pass at once and
-// the last one counts.
+// Raft blocks if its leadership notifications are not consumed. A thousand changes must pass
+// without delay, and the last one must determine the state.
 func TestLeadershipFlappingDoesNotBlockRaft(t *testing.T) {
 	l := newLeadership()
 	notify, stop, done := make(chan bool), make(chan struct{}), make(chan struct{})
@@ -438,7 +440,8 @@ func TestSubscribersReceiveEachChangeOnce(t *testing.T) {
 	idle.Close()
 }
 
-// A broker that loses the race to create a topic waits until its partitions have reached the index of the refused command.
+// A broker that loses the race to create a topic waits until its partitions have reached the index
+// of the rejected command.
 func TestSubscribersReachIndexOfRejectedCommand(t *testing.T) {
 	r := start(t, Options{})
 	r.create(t, 0, 1)
@@ -453,7 +456,7 @@ func TestSubscribersReachIndexOfRejectedCommand(t *testing.T) {
 	}
 }
 
-// TestUnreadableEntryStopsTheNode: to skip it would leave this node with another image than the others have.
+// Skipping the entry would make this node's image diverge from the others.
 func TestUnreadableEntryStopsTheNode(t *testing.T) {
 	fatal := make(chan error, 1)
 	q, err := Open(Options{LocalID: 1, Fatal: func(err error) { fatal <- err }})
@@ -531,7 +534,8 @@ func BenchmarkPropose(b *testing.B) {
 	}
 }
 
-// BenchmarkStart is a new directory: open, lead, first change.
+// BenchmarkStart measures opening a new directory, becoming the leader and applying the first
+// change.
 func BenchmarkStart(b *testing.B) {
 	for b.Loop() {
 		r := start(b, Options{Dir: filepath.Join(b.TempDir(), "raft")})
@@ -540,7 +544,7 @@ func BenchmarkStart(b *testing.B) {
 	}
 }
 
-// BenchmarkRestart is a directory with 20,000 entries since the last snapshot.
+// BenchmarkRestart measures a restart with 20,000 entries since the last snapshot.
 func BenchmarkRestart(b *testing.B) {
 	dir := b.TempDir()
 	r := start(b, Options{Dir: dir})

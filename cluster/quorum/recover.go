@@ -22,9 +22,10 @@ import (
 // because a recovered server always sends new members a snapshot first.
 func (q *Quorum) Generation() uint64 { return q.machine.generation.Load() }
 
-// CheckGeneration compares a peer's generation with this node's. When the peer's is newer, the cluster was recovered from a lost
-// quorum without this node, which must then stop (*StaleGenerationError, also from Run): its state belongs to a cluster that no longer
-// exists. An older peer is refused.
+// CheckGeneration compares a peer's generation with this node's. If the peer's is newer, the
+// cluster was recovered from a lost quorum without this node. This node must then stop
+// (*StaleGenerationError, also from Run), because its state belongs to a cluster that no longer
+// exists. An older peer is rejected.
 func (q *Quorum) CheckGeneration(peer uint64) error {
 	own := q.Generation()
 	if own == peer || own == 0 || peer == 0 {
@@ -37,7 +38,8 @@ func (q *Quorum) CheckGeneration(peer uint64) error {
 	return err
 }
 
-// ReadServer returns the server that a directory belongs to; false when it belongs to none yet.
+// ReadServer returns the Raft server that a directory belongs to, or false if it belongs to none
+// yet.
 func ReadServer(dir string) (Server, bool, error) {
 	path := filepath.Join(dir, serverIDName)
 	f, err := readServerID(vfs.OS(), dir)
@@ -60,14 +62,14 @@ type Recovery struct {
 	Server     Server   // the only voter after the recovery
 	Abandoned  []Server // the other members: their directories must not take part again
 	Generation uint64   // the cluster's generation after the recovery
-	Index      uint64   // index of the last entry with commands; a refused start adds only others
+	Index      uint64   // index of the last entry with commands; a failed startup adds none of those
 	Brokers    int      // number of brokers in the recovered metadata
 	Topics     int
 	ClusterID  uuid.UUID
-	// LastChange is when the metadata got its last change, by the clock of the leader; zero if unknown.
+	// LastChange is when the metadata last changed, by the leader's clock; zero if unknown.
 	LastChange time.Time
-	// ReleasesStore says that the cluster gives up its ownership of its object store, because the
-	// archive pointers in the metadata may be out of date. The cluster then neither uploads nor
+	// ReleasesStore indicates that the cluster releases its ownership of its object store, because
+	// the archive pointers in the metadata may be out of date. The cluster then neither uploads nor
 	// deletes objects until it has taken ownership again.
 	ReleasesStore bool
 }
@@ -77,21 +79,22 @@ type RecoverOptions struct {
 	DryRun bool // nothing is changed
 	Now    time.Time
 	Random float64 // from 0 to 1
-	// Generation and EpochLead tell what else is known to be used: a generation, and by how much the
-	// leader epoch of some log exceeds that of its partition.
+	// Generation and EpochLead describe numbers that are known from outside the metadata log to be
+	// in use, and that the recovery must exceed. Generation is such a generation. EpochLead is how
+	// far the leader epoch in some partition log exceeds that in the metadata.
 	Generation uint64
 	EpochLead  metadata.LeaderEpoch
 }
 
-// termGap is how many Raft terms a recovery leaves out. Transaction markers carry the term, and a
-// log refuses one whose term is lower than the last one's.
+// termGap is how many Raft terms a recovery skips. Transaction markers carry the term, and a
+// partition log rejects a marker whose term is lower than the previous marker's.
 const termGap = 100_000
 
-// Recover makes the server of a directory the only member of its quorum, when too many of the
-// others are lost for good. No process may have the directory open (*LockedError). All entries in
-// its log count as committed, even those that were not. Entries that only the lost servers had are
-// gone. The raised generation keeps the other members, should they come back, from taking part:
-// they must join again without their metadata. The image becomes metadata.Image.Recovered.
+// Recover makes the server of a directory the only member of its quorum, after too many of the
+// others have been lost permanently. No process may have the directory open (*LockedError). All
+// entries in its log count as committed, even those that were not. Entries that only the lost
+// servers had are lost. The raised generation keeps the other members out if they return: they must
+// rejoin without their metadata. The image becomes metadata.Image.Recovered.
 func Recover(dir string, o RecoverOptions) (Recovery, error) {
 	server, ok, err := ReadServer(dir)
 	if err != nil {
@@ -125,7 +128,8 @@ func (q *Quorum) recover(server Server, o RecoverOptions) (Recovery, error) {
 		}
 	}
 	r.ReleasesStore = metadata.ArchivesOf(im).Ownership().State != metadata.OwnershipNone
-	// The age counts from the oldest entry, which the brokers share, and which a start does not renew.
+	// The age counts from the oldest entry, because all brokers share that entry and a restart does
+	// not change it.
 	first, err := q.log.FirstIndex()
 	if err != nil {
 		return r, err

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// TestRecoverFromALostQuorum: one of three goes on alone with all it has; the others are fenced when they come back, and
-// new nodes make a quorum with it.
+// One of three nodes continues alone with its whole log. The others are fenced when they return,
+// and new nodes form a quorum with it.
 func TestRecoverFromALostQuorum(t *testing.T) {
 	tr := begin(t, quorumConfig{nodes: 3, disk: true})
 	tr.leader().create(t, 0, 20)
@@ -124,7 +124,6 @@ func TestRecoverNeedsAMember(t *testing.T) {
 	}
 }
 
-// TestChecksumsOfRecentImagesAreKept are known for a while.
 func TestChecksumsOfRecentImagesAreKept(t *testing.T) {
 	var c checksums
 	for i := uint64(1); i <= checksumsKept+10; i++ {
@@ -137,7 +136,7 @@ func TestChecksumsOfRecentImagesAreKept(t *testing.T) {
 		{2 * (checksumsKept + 10), checksumsKept + 10, true},
 		{2 * 11, 11, true},
 		{2 * 10, 0, false}, // no longer kept
-		{25, 0, false},     // never was
+		{25, 0, false},     // never existed
 		{0, 0, false},
 		{1 << 40, 0, false},
 	} {
@@ -147,7 +146,7 @@ func TestChecksumsOfRecentImagesAreKept(t *testing.T) {
 	}
 }
 
-// TestBarrierSeesWhatOthersWrote: whoever passes it has all that was answered anywhere before.
+// After a barrier, a node has every change that any node acknowledged before it.
 func TestBarrierSeesWhatOthersWrote(t *testing.T) {
 	tr := begin(t, quorumConfig{nodes: 3})
 	tr.leader()
@@ -166,7 +165,7 @@ func TestBarrierSeesWhatOthersWrote(t *testing.T) {
 	}
 }
 
-// TestManyCommandsOfAFollowerKeepTheirOrder and are bounded entries.
+// The test also checks that the entries stay within their size limits.
 func TestManyCommandsOfAFollowerKeepTheirOrder(t *testing.T) {
 	tr := begin(t, quorumConfig{nodes: 3})
 	f := tr.followers()[0]

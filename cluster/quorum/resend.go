@@ -10,16 +10,16 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// Raft doubles its pause after each failure to replicate to a follower, up to 10 s, and nothing
-// wakes it from that pause. A follower that returns would wait as long for its metadata. So the
-// transport keeps failures from Raft: it holds the request until the follower answers heartbeats,
-// which Raft sends several times a second regardless, and then sends it again. To the follower that
-// is a delayed or repeated message, which Raft allows for.
+// Raft doubles its backoff after each failure to replicate to a follower, up to 10 s, and nothing
+// interrupts that wait. A follower that returns would wait just as long for its metadata. So the
+// transport hides failures from Raft: it holds the request until the follower responds to
+// heartbeats, which Raft sends several times a second regardless, and then resends it. To the
+// follower, that is a delayed or duplicate message, which Raft tolerates.
 
 var resendBackoff = timeutil.Backoff{First: 10 * time.Millisecond, Max: 500 * time.Millisecond}
 
-// deliver sends a request until the follower has judged it by its log, or is no longer this
-// server's follower. A heartbeat is sent once.
+// deliver resends a request until the follower has accepted or rejected it based on its log, or is
+// no longer this server's follower. A heartbeat is sent only once.
 func (t *transport) deliver(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest,
 	a *raft.AppendEntriesResponse,
 ) error {
@@ -28,7 +28,7 @@ func (t *transport) deliver(id raft.ServerID, to raft.ServerAddress, q *raft.App
 		err := t.NetworkTransport.AppendEntries(id, to, q, a)
 		t.coalescer.recordResponse(id, q, a, err)
 		t.reportRollbackRejection(id, err)
-		processed := err == nil && (a.Success || a.NoRetryBackoff || a.Term > q.Term) // otherwise it could not write
+		processed := err == nil && (a.Success || a.NoRetryBackoff || a.Term > q.Term) // otherwise the follower could not write
 		if processed || isHeartbeat(q) || !t.awaitFollower(id, q.Term, resendBackoff.Delay(n)) {
 			return err
 		}
@@ -48,8 +48,8 @@ func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, q *
 	return err
 }
 
-// awaitFollower pauses, and then waits until a follower answers heartbeats. It returns false once
-// this server does not replicate to it in that term.
+// awaitFollower sleeps for delay, and then waits until a follower responds to heartbeats. It
+// returns false once this server no longer replicates to that follower in the given term.
 func (t *transport) awaitFollower(id raft.ServerID, term uint64, delay time.Duration) bool {
 	for ; timeutil.Sleep(t.coalescer.closed, delay) && t.leads(id, term); delay = pollInterval {
 		if t.coalescer.respondsToHeartbeats(id) {

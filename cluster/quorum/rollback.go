@@ -8,13 +8,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Every leader has every entry that any server has applied, unless disks have gone back in time.
-// Raft takes that for granted. It would overwrite applied entries, or append to them as if they were
-// the leader's, because restored voters also use their terms a second time. So a server remembers
-// the last entry that it has applied, lets the leader show that entry before Raft gets anything
-// later, and stops if it is another one.
+// Raft assumes that every leader has every entry that any server has applied. A metadata rollback,
+// in which a majority of the disks is restored from older snapshots, breaks that assumption. Raft
+// would then overwrite applied entries. It could even append to them as if they were the leader's,
+// because the restored voters reuse terms.
+//
+// So each server remembers the last entry that it has applied. It makes the leader send that entry
+// before Raft receives anything later, and stops if the leader's entry differs. rollbackDetector
+// implements this check.
 
-// Position names an entry by its content. The zero Position names none.
+// Position identifies an entry by its place in the log and its checksum. The zero Position
+// identifies no entry.
 type Position struct {
 	Generation, Index, Term uint64
 	Sum                     uint32
@@ -24,7 +28,7 @@ func positionOf(generation uint64, l *raft.Log) Position {
 	return Position{generation, l.Index, l.Term, binary.BigEndian.Uint32(checksum(l))}
 }
 
-// Compare orders positions by their age.
+// Compare orders positions from oldest to newest.
 func (p Position) Compare(o Position) int {
 	return cmp.Or(cmp.Compare(p.Generation, o.Generation), cmp.Compare(p.Index, o.Index))
 }
@@ -37,7 +41,7 @@ func (p Position) excludes(index, term uint64) bool {
 // Applied returns the last proposal that this server has applied. See Options.Applied.
 func (q *Quorum) Applied() Position { return *q.machine.position.Load() }
 
-// RollbackAdvice is the advice for a cluster whose metadata has gone back.
+// RollbackAdvice is the advice for a cluster whose metadata has been rolled back.
 const RollbackAdvice = "stop all brokers, and run `kctl cluster recover --data DIRECTORY` on one of them. Choose a " +
 	"broker that has served clients since the metadata reverted. If none has, choose the broker for which --dry-run " +
 	"shows the highest metadata log entry number. On every other broker, move raft/ and cluster.json out of the " +
@@ -45,10 +49,10 @@ const RollbackAdvice = "stop all brokers, and run `kctl cluster recover --data D
 	"docs/backup.md"
 
 // rollbackPrefix begins the text of a RollbackError. It must not change: Raft transports only the
-// text of an error, so the controller recognizes the error by it.
+// text of an error, so the controller recognizes the error by this prefix.
 const rollbackPrefix = "the cluster's metadata has gone back"
 
-// RollbackError means that this broker has proof of later metadata than its cluster has.
+// RollbackError means that this broker has evidence of newer metadata than its cluster has.
 type RollbackError struct{ Evidence string }
 
 func (e *RollbackError) Error() string {
@@ -63,7 +67,8 @@ func errMissingEntry(p Position) error {
 		p.Index)}
 }
 
-// isMissing reports whether this server's log provably lacks an entry of its own generation.
+// isMissing reports whether this server's log definitely does not contain the entry p, which must
+// be of the log's own generation.
 func (q *Quorum) isMissing(p Position) bool {
 	var l raft.Log
 	if q.log.GetLog(p.Index, &l) == nil {
@@ -80,9 +85,9 @@ func (q *Quorum) snapshotIndex() uint64 {
 	return 0
 }
 
-// CheckApplied returns a *RollbackError if the metadata log lacks Options.Applied, and has not been
-// recovered since. Call it after a Barrier. It finds what the guard cannot: this server's own log
-// was older or gone, or this server leads.
+// CheckApplied returns a *RollbackError if the metadata log is missing Options.Applied and has not
+// been recovered since. Call it after a Barrier. It covers the cases that rollbackDetector cannot:
+// this server's own log was rolled back or lost, or this server is the leader.
 func (q *Quorum) CheckApplied() error {
 	switch p := q.o.Applied; {
 	case p.Generation > q.Generation():

@@ -13,32 +13,35 @@ import (
 )
 
 const (
-	// maxTrustedSilence is how long a server may be without a leader before the next one must show the
-	// applied entry. A restored majority needs longer to elect one, and an ordinary failover does not.
+	// maxTrustedSilence is how long a server may be without a leader before the next leader must be
+	// verified against the last applied entry. A restored majority needs longer than this to elect
+	// a leader, and a normal failover does not.
 	maxTrustedSilence = FirstElectionWait - time.Second
-	// staleLeaderGrace is how long Raft is kept from deposing a leader of an older term. That may be the
-	// leader of restored disks, whose clients are at work, and it is then this server that must stop.
+	// staleLeaderGrace is how long Raft is kept from deposing a leader with an older term. That
+	// leader may have been elected by restored disks and be serving clients, in which case it is
+	// this server that must stop.
 	staleLeaderGrace = 2 * time.Second
-	// rejectionFlushDelay lets a refusal reach the leader before this process ends.
+	// rejectionFlushDelay lets a rejection reach the leader before this process exits.
 	rejectionFlushDelay = 200 * time.Millisecond
 )
 
-// rollbackDetector stands between the leaders' requests and Raft, and looks for the proof that rollback.go
-// describes. To see an entry, it answers that its log ends before it.
+// rollbackDetector intercepts the leader's requests before Raft sees them, and looks for evidence
+// of a metadata rollback, as described in rollback.go. To make the leader send a particular entry,
+// it responds that its own log ends just before that entry.
 type rollbackDetector struct {
 	q         *Quorum
 	startTerm uint64
 
 	mu struct {
 		sync.Mutex
-		lastContact time.Time // the last request of a leader
-		since       time.Time // the first one after a silence
-		verified    bool      // a leader has shown the applied entry since the last silence
+		lastContact time.Time // time of the last request from a leader
+		since       time.Time // time of the first request after a silence
+		verified    bool      // a leader has sent the applied entry since the last silence
 	}
 }
 
-// recordLeaderContact notes a leader's request. It reports whether the applied entry has been shown, and whether
-// staleLeaderGrace has yet to pass.
+// recordLeaderContact records a leader's request. It reports whether the leader has been verified
+// to have the applied entry, and whether staleLeaderGrace is still running.
 func (g *rollbackDetector) recordLeaderContact(matches bool) (verified, early bool) {
 	g.q.firstElection.end()
 	g.mu.Lock()
@@ -54,7 +57,8 @@ func (g *rollbackDetector) recordLeaderContact(matches bool) (verified, early bo
 // isCurrent reports whether a leader of that term must have all that this server has applied.
 func (g *rollbackDetector) isCurrent(term uint64) bool { return term >= max(g.startTerm, g.q.Term()) }
 
-// intercept reports whether it has answered a request, which Raft then must not get.
+// intercept checks a request, and reports whether it has responded to it. If so, the request must
+// not be passed to Raft.
 func (g *rollbackDetector) intercept(rpc raft.RPC, done <-chan struct{}) bool {
 	var resp raft.RPCResponse
 	switch r := rpc.Command.(type) {
@@ -62,7 +66,7 @@ func (g *rollbackDetector) intercept(rpc raft.RPC, done <-chan struct{}) bool {
 		resp = g.checkAppend(r, g.q.Applied())
 	case *raft.InstallSnapshotRequest:
 		if resp = g.checkSnapshot(r, g.q.Applied()); resp.Response != nil {
-			_, _ = io.Copy(io.Discard, rpc.Reader) // the leader reads the answer after its last write
+			_, _ = io.Copy(io.Discard, rpc.Reader) // the leader reads the response only after its last write
 		}
 	}
 	if resp.Response == nil {
@@ -101,9 +105,10 @@ func (g *rollbackDetector) checkAppend(r *raft.AppendEntriesRequest, p Position)
 	return raft.RPCResponse{Response: new(a)}
 }
 
-// rewriteRepeatedAppend rewrites a request that may begin far below the end of this server's log. Raft
-// would commit up to its own last entry, although only those of the request are known to be the
-// leader's. And it would refuse a request that begins within its snapshot, where all is committed.
+// rewriteRepeatedAppend rewrites a request that may begin far before the end of this server's log.
+// Raft would commit up to its own last entry, although only the entries in the request are known to
+// match the leader's. Raft would also reject a request that begins within its snapshot, where
+// everything is committed.
 func (g *rollbackDetector) rewriteRepeatedAppend(r *raft.AppendEntriesRequest) {
 	r.LeaderCommitIndex = min(r.LeaderCommitIndex, r.PrevLogEntry+uint64(len(r.Entries)))
 	if isHeartbeat(r) || !errors.Is(g.q.log.GetLog(r.PrevLogEntry, new(raft.Log)), raft.ErrLogNotFound) {
@@ -111,7 +116,7 @@ func (g *rollbackDetector) rewriteRepeatedAppend(r *raft.AppendEntriesRequest) {
 	}
 	covered := g.q.snapshotIndex()
 	if last, _ := g.q.log.LastIndex(); g.q.Stats().LastIndex > max(last, covered) {
-		return // Raft believes in entries that the snapshot has replaced; its refusal leads to machine.stuck
+		return // Raft still counts entries that the snapshot replaced; its rejection leads to stateMachine.stuck
 	}
 	if r.PrevLogEntry <= covered {
 		r.Entries = r.Entries[min(covered-r.PrevLogEntry, uint64(len(r.Entries))):]
@@ -119,7 +124,8 @@ func (g *rollbackDetector) rewriteRepeatedAppend(r *raft.AppendEntriesRequest) {
 	}
 }
 
-// differs reports whether an entry up to p is provably not the one that this server has applied.
+// differs reports whether an entry at or before p is definitely not the one that this server has
+// applied.
 func (g *rollbackDetector) differs(l *raft.Log, p Position) bool {
 	theirs := positionOf(p.Generation, l)
 	if l.Index == p.Index {
@@ -128,7 +134,8 @@ func (g *rollbackDetector) differs(l *raft.Log, p Position) bool {
 	return p.excludes(l.Index, l.Term) || g.q.isMissing(theirs)
 }
 
-// checkSnapshot handles a leader that no longer has the entries, so that only terms can be compared.
+// checkSnapshot checks an InstallSnapshot request. The leader no longer has the entries, so only
+// terms can be compared.
 func (g *rollbackDetector) checkSnapshot(r *raft.InstallSnapshotRequest, p Position) (none raft.RPCResponse) {
 	a := &raft.InstallSnapshotResponse{Term: r.Term}
 	if p.Index > 0 && p.excludes(r.LastLogIndex, r.LastLogTerm) {
@@ -155,7 +162,8 @@ func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	})
 }
 
-// reportRollbackRejection calls Options.OnRollback if a follower's guard has answered with its proof.
+// reportRollbackRejection calls Options.OnRollback if a follower has responded with a
+// RollbackError.
 func (t *transport) reportRollbackRejection(by raft.ServerID, err error) {
 	if err != nil && strings.HasPrefix(err.Error(), rollbackPrefix) && t.detector.q.o.OnRollback != nil {
 		broker, _ := nodeOf(by)

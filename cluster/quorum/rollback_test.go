@@ -14,11 +14,11 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// restorable is a quorum on disks, in a bubble of virtual time.
+// restorable is a quorum in a synctest bubble whose directories can be copied and restored.
 type restorable struct {
 	*testQuorum
 	applied    map[metadata.BrokerID]Position
-	rejectedBy atomic.Int32 // the broker that a leader has been refused by
+	rejectedBy atomic.Int32 // the broker that has rejected a leader
 	tune       func(*Quorum)
 }
 
@@ -40,7 +40,7 @@ func (r *restorable) add(from, to int) {
 
 func (r *restorable) down(ids ...metadata.BrokerID) {
 	for _, id := range ids {
-		r.isolate(id, true) // so that no hand-over raises the term
+		r.isolate(id, true) // so that no leadership transfer raises the term
 	}
 	for _, id := range ids {
 		m := r.node(id)
@@ -59,7 +59,7 @@ func (r *restorable) up(ids ...metadata.BrokerID) {
 	}
 }
 
-// copyDisks returns the function that puts the copies back.
+// copyDisks copies the nodes' directories, and returns a function that restores the copies.
 func (r *restorable) copyDisks(ids ...metadata.BrokerID) (restore func()) {
 	dirs, applied := map[metadata.BrokerID]string{}, map[metadata.BrokerID]Position{}
 	for _, id := range ids {
@@ -177,7 +177,7 @@ func TestServerStopsAndKeepsEntryLostInRollback(t *testing.T) {
 	}
 }
 
-// TestNormalRestartIsNotMistakenForRollback: the note of the applied entry may be old, and either log may be trimmed.
+// The stored position of the applied entry may be old, and either log may have been trimmed.
 func TestNormalRestartIsNotMistakenForRollback(t *testing.T) {
 	for variant := range 16 {
 		oldNote, ownTrimmed, theirsTrimmed, higherTerm := variant&1 != 0, variant&2 != 0, variant&4 != 0, variant&8 != 0
@@ -232,7 +232,7 @@ func TestSingleServerDetectsRolledBackLog(t *testing.T) {
 		r.create(t, 1+n, 2+n)
 	}
 	r.mustStop(t)
-	// Each start adds entries, so the older log also reaches the applied index.
+	// Each startup adds entries, so the older log also reaches the applied index.
 	for _, dir := range []string{r.o.Dir, older, older, older} {
 		again := start(t, Options{Dir: dir, Applied: r.Applied()})
 		err := errors.Join(again.Barrier(t.Context()), again.CheckApplied())
@@ -243,7 +243,7 @@ func TestSingleServerDetectsRolledBackLog(t *testing.T) {
 	}
 }
 
-// Raft goes on believing in entries that a snapshot has replaced, until it is restarted.
+// Until it is restarted, Raft still counts entries that a snapshot has replaced.
 func TestServerWithLongUncommittedTailInstallsSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := beginRestorable(t, 3, keepFewEntries)

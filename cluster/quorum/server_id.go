@@ -10,8 +10,9 @@ import (
 
 const serverIDName = "server-id"
 
-// journalNotice is the first line of the server-id file while the log has a journal. Releases that
-// do not know the journal reject the file before they change anything, and print this line.
+// journalNotice is the first line of the server-id file while the log has a journal. Release 0.8.0
+// and earlier cannot read the journal, and must not start without its entries. The notice makes
+// them reject the file before they change anything, and they print it in their error.
 const journalNotice = "# Nothing is corrupt; do not move or delete any file. Karst 0.9.0 or later was not shut down " +
 	"cleanly, and this release cannot read its journal. Start the newer release once and stop it cleanly.\n"
 

@@ -82,15 +82,15 @@ func readSnapshot(r io.Reader) (snapshotHeader, *metadata.Image, error) {
 	return head, im, err
 }
 
-// Raft takes snapshots by the number of entries, and one entry holds many commands. A start replays
-// them all, which costs about ten times as much as reading a snapshot of their result.
+// Raft takes snapshots by the number of entries, but one entry holds many commands. A restart
+// replays them all, which costs about ten times as much as reading a snapshot of their result.
 const (
 	shutdownSnapshotCommands = 5000
 	// shutdownSnapshotTimeout suffices for the largest image. It matters only if the disk hangs.
 	shutdownSnapshotTimeout = 10 * time.Second
 )
 
-// snapshotAtShutdown takes a snapshot if the next start would otherwise replay many commands.
+// snapshotAtShutdown takes a snapshot if the next startup would otherwise replay many commands.
 func (m *stateMachine) snapshotAtShutdown(node *raft.Raft) error {
 	if m.commands.Load() < shutdownSnapshotCommands {
 		return nil

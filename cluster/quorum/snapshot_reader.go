@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// snapshotReader reads the newest snapshot that Raft's own store has written. That store is of no
-// use to a dry run, because it makes and deletes a file whenever it is opened.
+// snapshotReader reads the newest snapshot that Raft's own store has written. A dry run cannot use
+// that store, because it creates and deletes a file whenever it is opened.
 type snapshotReader struct {
 	dir, newest string // newest is empty if there is no snapshot
 }

@@ -16,15 +16,15 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// frequentSnapshots makes snapshots at every chance and keeps few entries after them.
+// frequentSnapshots makes Raft take snapshots at every opportunity and keep few entries after them.
 func frequentSnapshots(q *Quorum) {
 	q.tune = func(c *raft.Config) {
 		c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = 2, 5, 50*time.Millisecond
 	}
 }
 
-// TestFollowerCatchesUpBySnapshot: entries that it missed are gone from the leader's log. A proposal of its own that went
-// into the snapshot is answered all the same.
+// The entries that the follower missed are no longer in the leader's log. A proposal of the
+// follower that is included in the snapshot still gets a result.
 func TestFollowerCatchesUpBySnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true, tune: frequentSnapshots})
@@ -32,7 +32,7 @@ func TestFollowerCatchesUpBySnapshot(t *testing.T) {
 		leader.create(t, 0, 5)
 		tr.awaitSameImage()
 		late := tr.followers()[0]
-		tr.blockStreams(leader.id, late.id, true) // proposals and their answers get through
+		tr.blockStreams(leader.id, late.id, true) // proposals and their responses still get through
 		responded := make(chan []error, 1)
 		go func() {
 			responded <- late.ProposeEach(context.Background(), []metadata.Command{topic(50), topic(0), topic(51)})
@@ -59,8 +59,8 @@ func TestFollowerCatchesUpBySnapshot(t *testing.T) {
 	})
 }
 
-// TestLaggingFollowerCatchesUpWithoutSnapshot: more entries than Raft keeps by itself after a snapshot come and are put into one
-// while a follower stands still. It needs none of it.
+// While a follower is stalled, the leader appends and snapshots more entries than Raft keeps by
+// default. The follower must still catch up from the log.
 func TestLaggingFollowerCatchesUpWithoutSnapshot(t *testing.T) {
 	testkit.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -70,7 +70,7 @@ func TestLaggingFollowerCatchesUpWithoutSnapshot(t *testing.T) {
 		tr.awaitSameImage()
 		late := tr.followers()[0]
 		tr.blockStreams(leader.id, late.id, true)
-		for range raft.DefaultConfig().TrailingLogs + 1000 { // refused, and in the log all the same
+		for range raft.DefaultConfig().TrailingLogs + 1000 { // rejected, but still appended to the log
 			if err := leader.Propose(context.Background(), topic(0)); !errors.As(err, new(*metadata.TopicExistsError)) {
 				t.Fatal(err)
 			}
@@ -86,7 +86,7 @@ func TestLaggingFollowerCatchesUpWithoutSnapshot(t *testing.T) {
 	})
 }
 
-// fakeLeader speaks Raft's protocol to one node, by hand.
+// fakeLeader sends handcrafted Raft requests to one node.
 type fakeLeader struct {
 	t     testing.TB
 	trans *raft.NetworkTransport
@@ -94,7 +94,8 @@ type fakeLeader struct {
 	head  raft.RPCHeader
 }
 
-// connectFakeLeader is as node id to a member, once that listens: what comes too early is turned away.
+// connectFakeLeader connects to a member as node id. It waits until the member is listening,
+// because earlier connections are closed.
 func connectFakeLeader(t testing.TB, id int, to *member) *fakeLeader {
 	for to.streams.Load() == nil {
 		time.Sleep(time.Millisecond)
@@ -133,7 +134,7 @@ func (l *fakeLeader) install(term, index uint64, state []byte, c raft.Configurat
 	return resp.Success
 }
 
-// state is a snapshot's bytes.
+// state returns the encoding of a snapshot.
 func state(t testing.TB, head snapshotHeader, im *metadata.Image) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -144,8 +145,8 @@ func state(t testing.TB, head snapshotHeader, im *metadata.Image) []byte {
 	return b.Bytes()
 }
 
-// TestRepeatedSnapshotWithoutProgressRestartsRaft: entries that were never committed lie beyond the snapshot, so that the follower
-// refuses every append after it (hashicorp/raft issue 697). When the same snapshot comes again, it begins anew.
+// The follower has uncommitted entries beyond the snapshot, so it rejects every later append
+// (hashicorp/raft issue 697). When the same snapshot arrives again, it restarts Raft.
 func TestRepeatedSnapshotWithoutProgressRestartsRaft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTestQuorum(t, quorumConfig{nodes: 2, pipes: true})
@@ -170,7 +171,7 @@ func TestRepeatedSnapshotWithoutProgressRestartsRaft(t *testing.T) {
 		if leader.append(30, 4, 30, 5, entry(5, 30)) {
 			t.Skip("the library no longer gets stuck: this rule and its code can go")
 		}
-		leader.install(30, 4, snap, config) // the answer may be lost on the way
+		leader.install(30, 4, snap, config) // the response may be lost
 		testkit.Eventually(t, "the follower takes entries again", func() bool {
 			time.Sleep(20 * time.Millisecond)
 			return leader.append(30, 4, 30, 5, entry(5, 30))
@@ -181,7 +182,7 @@ func TestRepeatedSnapshotWithoutProgressRestartsRaft(t *testing.T) {
 	})
 }
 
-// TestCorruptSnapshotFromLeaderStopsTheNode: it is never an empty cluster.
+// A corrupt snapshot must never be treated as an empty cluster.
 func TestCorruptSnapshotFromLeaderStopsTheNode(t *testing.T) {
 	for _, at := range []int{10, snapshotHeaderLen + 20} {
 		synctest.Test(t, func(t *testing.T) {
@@ -204,11 +205,11 @@ func TestCorruptSnapshotFromLeaderStopsTheNode(t *testing.T) {
 	}
 }
 
-// crashingStable keeps the first writes; the process that made the others has crashed.
+// crashingStable stores only the first writes, as if the process had crashed before the later ones.
 type crashingStable struct {
 	raft.StableStore
 	mu     sync.Mutex
-	limit  int // -1: none
+	limit  int // -1: no limit
 	writes int
 	over   bool
 }
@@ -244,8 +245,8 @@ func (c *crashingStable) SetUint64(key []byte, value uint64) error {
 	return c.write(func() error { return c.StableStore.SetUint64(key, value) })
 }
 
-// TestVotesSurviveACrashBetweenTheirWrites: term and vote are several writes; a crash between any two of them costs a vote
-// at most, and never gives two.
+// The term and the vote are separate writes. A crash between any two of them may lose a vote, but
+// never allows two votes in one term.
 func TestVotesSurviveACrashBetweenTheirWrites(t *testing.T) {
 	for after, done := 0, false; !done; after++ {
 		synctest.Test(t, func(t *testing.T) {
@@ -264,7 +265,7 @@ func TestVotesSurviveACrashBetweenTheirWrites(t *testing.T) {
 				return ok && !crashed
 			}
 			m := tr.start(1, Options{}, open)
-			if !vote(m, 3, 50) { // an older vote stands on disk
+			if !vote(m, 3, 50) { // an older vote is on disk
 				t.Fatal("no vote")
 			}
 			disk.crashAfter(after)
@@ -288,7 +289,7 @@ func TestVotesSurviveACrashBetweenTheirWrites(t *testing.T) {
 	}
 }
 
-// requestVote asks for a vote, as one to whom leadership was handed over.
+// requestVote requests a vote, as the target of a leadership transfer does.
 func (l *fakeLeader) requestVote(term uint64) bool {
 	l.t.Helper()
 	req := &raft.RequestVoteRequest{

@@ -11,12 +11,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// hangingStore is a store whose disk stops answering and comes back.
+// hangingStore is a store whose disk can hang and resume.
 type hangingStore struct {
 	raft.LogStore
 	mu struct {
 		sync.Mutex
-		gate chan struct{} // closed when writes may go on; nil: they may
+		gate chan struct{} // closed when writes may continue; nil: not blocked
 	}
 }
 
@@ -53,7 +53,7 @@ func openHanging(t *testing.T, fatal func(error)) (*Quorum, *hangingStore) {
 	return q, h
 }
 
-// TestLeaderWithHungDiskStepsDown: heartbeats do not need the disk, so without a deadline such a leader would stay.
+// Heartbeats do not need the disk, so without a write deadline such a leader would never step down.
 func TestLeaderWithHungDiskStepsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, h := openHanging(t, func(err error) { t.Errorf("fatal: %v", err) })
@@ -81,7 +81,7 @@ func TestLeaderWithHungDiskStepsDown(t *testing.T) {
 	})
 }
 
-// checkTerms: the entries follow each other, and no older leadership stands behind a newer one.
+// checkTerms checks that the entries are consecutive, and that their terms never decrease.
 func checkTerms(t *testing.T, q *Quorum) {
 	t.Helper()
 	last, err := q.log.LastIndex()
@@ -130,7 +130,7 @@ func TestPermanentDiskStallIsFatal(t *testing.T) {
 	})
 }
 
-// TestQueuedWriteIsDroppedAfterTimeout: a write that was given up before it began does not happen later.
+// A write that timed out before it began must not be performed later.
 func TestQueuedWriteIsDroppedAfterTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &hangingStore{LogStore: raft.NewInmemStore()}
@@ -160,7 +160,7 @@ func TestQueuedWriteIsDroppedAfterTimeout(t *testing.T) {
 	})
 }
 
-// TestFailedWriteStepsDownAndRecovers: the disk says no instead of nothing.
+// The disk returns an error instead of hanging.
 func TestFailedWriteStepsDownAndRecovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, err := Open(Options{LocalID: 1})
@@ -214,7 +214,7 @@ func (f *failingStore) StoreLogs(logs []*raft.Log) error {
 	return f.LogStore.StoreLogs(logs)
 }
 
-// TestEntryCacheMatchesLog: what is kept in memory is what was written last, bounded, and gone with what is deleted.
+// The cache holds the most recently written entries, is bounded, and drops deleted entries.
 func TestEntryCacheMatchesLog(t *testing.T) {
 	s := &logStore{LogStore: raft.NewInmemStore()}
 	disk := &logStore{LogStore: s.LogStore}
@@ -251,7 +251,7 @@ func TestEntryCacheMatchesLog(t *testing.T) {
 	check("cut", 39)
 	write(40, 45, 2, 10)
 	check("written again", 44)
-	write(80, 82, 3, 10) // behind a snapshot
+	write(80, 82, 3, 10) // after a snapshot
 	check("with a gap", 81)
 	write(82, 82+2*maxTail, 3, 1)
 	if n := len(s.tail.mu.logs); n > maxTail {

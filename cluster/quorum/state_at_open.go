@@ -2,14 +2,15 @@ package quorum
 
 import "github.com/karstlog/karst/internal/util/uuid"
 
-// StateAtOpen is what a server's directory held when it was opened. A leader soon brings an older copy
-// of the directory up to date, and then only this shows that it was one.
+// StateAtOpen describes what a server's directory held when it was opened. If the directory was
+// restored from an older copy, a leader soon brings it up to date, and this is then the only
+// evidence of the restore.
 type StateAtOpen struct {
 	LastIndex    uint64
 	Incarnations []uuid.UUID // this broker's incarnations in the snapshot and the entries after it
 }
 
-// StateAtOpen returns what Open has found.
+// StateAtOpen returns what Open found in the directory.
 func (q *Quorum) StateAtOpen() StateAtOpen { return q.stateAtOpen }
 
 func (q *Quorum) ownIncarnations() (incarnations []uuid.UUID) {

@@ -11,13 +11,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// logStore is the store of Raft's entries with three things that the plain one lacks:
+// logStore wraps the store of Raft's entries, and adds three properties:
 //
-//   - a write has a deadline. A leader whose disk hangs would stay leader for ever, since heartbeats do not need the
-//     disk. An overdue write fails, so that Raft steps down. Should it
-//     end after all, its entries are deleted before anything else is written: Raft knows nothing of them.
-//   - an entry carries a checksum in its Extensions, which bbolt's pages do not have.
-//   - it is monotonic: after a snapshot from the leader Raft removes all older entries instead of keeping a gap.
+//   - Each write has a deadline. Heartbeats do not need the disk, so a leader whose disk hangs
+//     would otherwise remain leader indefinitely. An overdue write fails, which makes Raft step
+//     down. If the write completes later, its entries are deleted before anything else is written,
+//     because Raft does not know about them.
+//   - Each entry carries a checksum in its Extensions, because bbolt's pages have none.
+//   - The store is monotonic: after a snapshot from the leader, Raft removes all older entries
+//     instead of leaving a gap.
 type logStore struct {
 	raft.LogStore
 	path   string
@@ -36,8 +38,8 @@ type logStore struct {
 	// truncatedAt is the first index removed from the end of the log; 0 after an append.
 	truncatedAt atomic.Uint64
 
-	// replay holds the entries after the snapshot that open has read and checked, until they are applied: Raft asks for
-	// each of them twice at start.
+	// replay caches the entries after the snapshot, which open has read and checked, until they are
+	// applied. Raft reads each of them twice at startup.
 	replay  atomic.Pointer[replayCache]
 	tail    entryCache
 	trimmer trimmer
@@ -148,10 +150,11 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	return err
 }
 
-// storeWithDeadline hands the write to runWriter and waits until it ends or is overdue.
+// storeWithDeadline hands the write to runWriter and waits until it completes or is overdue.
 //
-// The append that follows a truncation is the exception. Raft corrects its last index only if that append succeeds, and
-// would otherwise reject the leader's entries for ever (hashicorp/raft issue 163).
+// The append that follows a truncation has no deadline. Raft corrects its last index only if that
+// append succeeds, and would otherwise reject the leader's entries indefinitely (hashicorp/raft
+// issue 163).
 func (s *logStore) storeWithDeadline(logs []*raft.Log) error {
 	job := &storeJob{logs: logs, done: make(chan struct{}), late: make(chan struct{})}
 	job.retry = s.truncatedAt.Swap(0) == logs[0].Index
@@ -247,7 +250,7 @@ func checksum(l *raft.Log) []byte {
 }
 
 // verifyEntries reads the entries after the snapshot, as Raft will, and fails if one is missing or
-// damaged.
+// corrupt.
 func (s *logStore) verifyEntries(snapshot uint64) error {
 	first, err := s.FirstIndex()
 	if err != nil {

@@ -38,8 +38,8 @@ func (t *entryCache) add(logs []*raft.Log) {
 }
 
 // overfullLocked reports whether the cache must drop its oldest entry. The size of that entry is
-// not counted if it exceeds tailBytes by itself. Such an entry comes from a failover, and Raft
-// reads it for each attempt to reach the dead broker.
+// not counted if it alone exceeds tailBytes. Such an entry comes from a failover, and Raft reads it
+// for each attempt to reach the dead broker.
 func (t *entryCache) overfullLocked() bool {
 	bytes := t.mu.bytes
 	if oldest := len(t.mu.logs[0].Data); oldest > tailBytes {

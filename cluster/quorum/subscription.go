@@ -22,8 +22,8 @@ type Subscription struct {
 	wake chan struct{} // capacity 1
 }
 
-// Subscribe starts a subscription. The first Next returns at once, with the current image and a delta that covers all of it. Close
-// it when done.
+// Subscribe starts a subscription. The first Next returns immediately, with the current image and a
+// delta that covers all of it. Close the subscription when done.
 func (q *Quorum) Subscribe() *Subscription {
 	s := &Subscription{machine: q.machine, wake: make(chan struct{}, 1)}
 	q.machine.subs.Lock()

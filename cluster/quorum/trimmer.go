@@ -12,8 +12,8 @@ import (
 // spanBytes is how many bytes of entries are written between two snapshots that the trimmer takes.
 const spanBytes = 16 << 20
 
-// minCommandBytes is what a small command counts as. A start after a kill replays up to a span,
-// and its time goes by the number of commands.
+// minCommandBytes is the minimum size that a command counts as. A restart after a crash replays up
+// to one span, and the replay time depends on the number of commands.
 const minCommandBytes = 256
 
 func commandsIn(l *raft.Log) (n int) {

@@ -2,14 +2,16 @@ package quorum
 
 import "github.com/hashicorp/raft"
 
-// filterVotes passes incoming requests to Raft, and lets it vote for a candidate that is not yet a voter in the local
-// configuration. A promotion commits once a majority has it. If the leader then dies for good, one of two survivors may lack the
-// other's promotion. hashicorp/raft would refuse the vote, and no leader could be elected again. Voting by logs alone is safe: the
-// winner has a majority of a configuration in its log, and its log has all committed entries (Ongaro, "Consensus: bridging theory
-// and practice", 4.2.2; hashicorp/raft pull 526 explains the library's check).
+// filterVotes passes incoming requests to Raft, and lets it vote for a candidate that is not yet a
+// voter in the local configuration. A promotion commits once a majority has it. If the leader then
+// fails permanently, one of two survivors may be missing the other's promotion. hashicorp/raft
+// would reject the vote request, and no leader could ever be elected again. Voting by logs alone is
+// safe: the winner has a majority of a configuration in its log, and its log has all committed
+// entries (Ongaro, "Consensus: bridging theory and practice", 4.2.2; hashicorp/raft pull 526
+// explains the library's check).
 //
-// This applies only to a candidate with a newer log, which may hold a change unknown here. A removed server that missed its removal
-// has an older log and is still refused.
+// This applies only to a candidate with a newer log, which may hold a change that is unknown here.
+// A removed server that missed its removal has an older log and is still rejected.
 func (q *Quorum) filterVotes(in <-chan raft.RPC, g *rollbackDetector, done <-chan struct{}) <-chan raft.RPC {
 	out := make(chan raft.RPC)
 	go func() {
@@ -34,11 +36,12 @@ func (q *Quorum) filterVotes(in <-chan raft.RPC, g *rollbackDetector, done <-cha
 	return out
 }
 
-// overrideStaleLeader lets a candidate vote although it still names a leader. Raft handles
-// heartbeats beside its main loop, so a dying leader's last one can set the leader just after this
-// server became a candidate. Only a change of state clears it, and until then Raft refuses all
-// votes. If this server's log is too short to win, no leader is ever elected. That refusal only
-// shields a live leader from elections, so safety does not rest on it.
+// overrideStaleLeader lets this server vote while it is a candidate that still has a leader
+// recorded. Raft handles heartbeats outside its main loop, so a dying leader's last heartbeat can
+// set the leader just after this server became a candidate. Only a change of state clears it, and
+// until then Raft rejects all vote requests. If this server's log is too short to win, no leader is
+// ever elected. Raft's check only protects a live leader from disruptive elections, so safety does
+// not depend on it.
 func (q *Quorum) overrideStaleLeader(command any) {
 	node := q.node.Load()
 	if node == nil || node.State() != raft.Candidate {

@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A dying leader's last heartbeat meets the early election of the survivor with the shorter log.
+// A dying leader's last heartbeat races with the early election of the survivor that has the
+// shorter log.
 func TestCandidateWithADeadLeaderStillVotes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})

@@ -124,8 +124,8 @@ func (w *watchdog) write(op func() error) error {
 
 // retryWrite performs a write whose failure Raft cannot handle, and repeats it until it succeeds.
 // It returns an error only when Raft shuts down, which happens after the stall limit at the latest.
-// An I/O error is fatal at once: waiting helps against a full disk, but after EIO a later success
-// proves nothing.
+// An I/O error is fatal immediately: waiting helps with a full disk, but after EIO a later success
+// does not show that the data is durable.
 func (w *watchdog) retryWrite(op func() error) error {
 	defer w.startWriteTimer(nil)()
 	for {

@@ -8,12 +8,12 @@ import (
 )
 
 // The archive of a partition is the copy of its committed records in the object store. The metadata
-// image has a pointer (metadata.ArchivePointer) that says which offsets the archive holds. Every replica
+// image has a pointer (metadata.ArchivePointer) to the offsets that the archive holds. Every replica
 // passes that pointer to its log, whose retention and compaction depend on it.
 //
-// This file also checks each newly elected leader against the pointer. A leader that lacks archived
-// records would give their offsets to new records, so it serves no requests until it has caught up.
-// Package replication decides what such a log must do, and archive_catchup.go does it.
+// This file also checks each newly elected leader against the pointer. A leader that is missing
+// archived records would assign their offsets to new records, so it serves no requests until it has
+// caught up. Package replication decides what such a log must do, and archive_catchup.go does it.
 
 // ArchivePointer returns the archive pointer that the replica has applied, or the zero Pointer if the
 // partition has no archive.
@@ -28,8 +28,8 @@ func partitionID(topic uuid.UUID, index int32) metadata.PartitionID {
 	return metadata.PartitionID{Topic: topic, Partition: index}
 }
 
-// archivedRange returns the archive pointer in the form that package replication takes. The result is
-// zero if there is no pointer, or if the topic is neither tiered nor backed up.
+// archivedRange converts the archive pointer to the type that package replication uses. The result
+// is zero if there is no pointer, or if the topic is neither tiered nor backed up.
 func (p *Partition) archivedRange() replication.ArchivedRange {
 	pointer := p.pointer.Load()
 	if pointer == nil || !p.Settings().usesObjectStore() {
@@ -58,9 +58,9 @@ func (s *Set) logConfigFromImage(im *metadata.Image, settings *Settings, id meta
 		changed := im.ConfigVersion(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
 		a.CatalogOutdated = pointer.Catalog.Compare(metadata.Stamp{Generation: archives.Ownership().Generation, Index: changed}) < 0
 	}
-	// Dropped lets the log forget records that only the archive had. It is set only while the
-	// cluster owns the store: after a recovery from a lost quorum, the metadata may be older than
-	// the log.
+	// Dropped lets the log discard the offsets of records that only the archive had. It is set only
+	// while the cluster owns the store, because after a recovery from a lost quorum the metadata
+	// may be older than the log.
 	a.Dropped = archives.Ownership().State == metadata.OwnershipHeld && !(a.Tiered && a.Exists)
 	return config
 }
@@ -83,8 +83,9 @@ func (s *Set) applyArchiveChanges(im *metadata.Image, delta metadata.Delta) {
 	}
 }
 
-// configureLog gives a replica's log the topic's settings, the archive pointer in im, and the state
-// c of any mirror or restore. It raises the log start if the archive's start has moved.
+// configureLog applies the topic's settings, the archive pointer in im, and the state c of any
+// mirror or restore to a replica's log. It raises the log start offset if the archive's start has
+// advanced.
 func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Ingest) {
 	if p.log == nil {
 		return
@@ -102,8 +103,8 @@ func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Ingest)
 	} else {
 		p.pointer.Store(nil)
 	}
-	// An error of the disk is ignored: the next pointer, the leader or the next round of retention
-	// raises the log start again.
+	// A disk error is ignored: the next pointer, the leader or the next retention pass raises the
+	// log start offset again.
 	dropped := config.Archive.Dropped && p.log.LocalStart() > p.log.Start() &&
 		p.logStartState().DropArchived(p.role.Load().leads) == nil
 	if dropped || start > p.log.Start() && p.raiseLogStart(start) == nil {
@@ -115,8 +116,8 @@ func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Ingest)
 }
 
 // hasArchivedRecords reports whether the log has all archived records, or is allowed to differ from
-// its backup (replication.ArchivedRange.SupersededBy). The replica may then lead. If atRest is set, an idle
-// log is not loaded for the check.
+// its backup (replication.ArchivedRange.SupersededBy). The replica may then lead. If atRest is set,
+// an idle log is not loaded for the check.
 func (p *Partition) hasArchivedRecords(atRest bool) bool {
 	a, log := p.archivedRange(), p.logState()
 	epochAt := func(offset int64) metadata.LeaderEpoch {
@@ -187,8 +188,8 @@ func (p *Partition) archiveWaitError() *ArchiveCatchUpError {
 	return e
 }
 
-// PartitionsAwaitingArchive lists the partitions that this broker leads, but serves to nobody until it has
-// caught up with their archives.
+// PartitionsAwaitingArchive lists the partitions that this broker leads, but does not serve until
+// it has caught up with their archives.
 func PartitionsAwaitingArchive(s *Set) (waiting []metadata.PartitionID) {
 	for p := range s.partitions {
 		if p.archiveWaitError() != nil {

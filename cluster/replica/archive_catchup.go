@@ -60,9 +60,9 @@ type archiveCatchUp struct {
 	onlyInArchive bool  // only the archive has the records; if false, the leader can send them too
 	start         int64 // the log start that the follower's leader has reported, or that a repair has kept
 
-	// unclaimed is set for a tiered leader that was elected after a recovery of the metadata,
-	// before the cluster took ownership of the store again. newer is set once the store is known to
-	// have a later catalog than the one that the leader's pointer names.
+	// unclaimed is set for a tiered leader that was elected after a metadata recovery, before the
+	// cluster took ownership of the store again. newer is set once the store is known to have a
+	// later catalog than the one that the leader's pointer refers to.
 	unclaimed, newer bool
 	generation       uint32 // the generation of the cluster's ownership of the store at the leader's election
 
@@ -301,7 +301,7 @@ func (c *archiveCatchUp) truncateToShared(log *commitlog.Log, a replication.Acti
 	if err := log.TruncateFully(int32(c.epoch), a.To); err != nil || !compacted {
 		return err
 	}
-	return log.TombstoneRemovals().InheritFromLeader(end, 0) // a returning replica may need tombstones that the archive lacks
+	return log.TombstoneRemovals().InheritFromLeader(end, 0) // a returning replica may need tombstones that the archive has dropped
 }
 
 func (c *archiveCatchUp) downloadArchive(ctx context.Context, pointer metadata.ArchivePointer) error {
@@ -361,8 +361,8 @@ func epochEnds(starts []files.EpochStart, end int64) []replication.EpochEnd {
 }
 
 // restartAtArchive queues a job that restarts the follower's log at the archive's end. The
-// partition is not fetched until a worker has run the job. The parameters moved and start set the
-// job's fields of the same names.
+// partition is not fetched until a worker has run the job. The parameters onlyInArchive and start
+// set the job's fields of the same names.
 func (d *followedPartition) restartAtArchive(onlyInArchive bool, start int64) {
 	d.p.env.catchUps.add(&archiveCatchUp{p: d.p, epoch: d.machine.Epoch, follower: d, onlyInArchive: onlyInArchive, start: start})
 }

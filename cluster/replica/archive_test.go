@@ -28,12 +28,12 @@ const (
 	backedUp    = "karst.backup=true"
 )
 
-// fakeArchive has one partition's batches. While it is away, requests hang for a minute.
+// fakeArchive has one partition's batches. While it is unavailable, requests hang for a minute.
 type fakeArchive struct {
 	Remote
 	batches           []batch.Batch
 	away              atomic.Bool
-	newer             bool // than any pointer
+	newer             bool // the store has a newer catalog than any pointer
 	objectsUnreadable bool
 	requests          atomic.Int32
 }
@@ -122,7 +122,7 @@ func (s *archiveBroker) run() {
 	s.stop = testkit.Run(s.t, s.Run)
 }
 
-// reopen stops the broker cleanly, and gives it a set that has not seen any image.
+// reopen shuts the broker down cleanly, and gives it a Set that has not seen any image.
 func (s *archiveBroker) reopen() {
 	s.stop()
 	if err := s.dirs.Close(); err != nil {
@@ -132,7 +132,7 @@ func (s *archiveBroker) reopen() {
 	s.run()
 }
 
-// batches makes one for each "epoch:value", with the value as its key. One named txn opens a
+// batches returns a batch for each "epoch:value", with the value as its key. The value txn opens a
 // transaction.
 func (s *archiveBroker) batches(records string) (all []batch.Batch) {
 	for i, record := range strings.Fields(records) {
@@ -148,8 +148,8 @@ func (s *archiveBroker) batches(records string) (all []batch.Batch) {
 	return all
 }
 
-// elect gives the log some records and the archive others, and begins a leader epoch. All are
-// committed but those named unacked.
+// elect puts some records into the log and others into the archive, and begins a leader epoch. All
+// records are committed except those with the value unacked.
 func (s *archiveBroker) elect(local, archived string) *Partition {
 	s.t.Helper()
 	p := s.get("t", 0)
@@ -183,7 +183,7 @@ func (s *archiveBroker) configure(name, value string) {
 	s.apply(metadata.SetConfigs{Resource: resource, Set: map[string]string{name: value}})
 }
 
-// describe gives the epoch of each offset, with the value if it is on the disk.
+// describe returns the epoch of each offset, with the value if the record is on disk.
 func describe(t *testing.T, log *commitlog.Log) string {
 	var all []string
 	for at := log.Start(); at < log.End(); at++ {
@@ -273,7 +273,8 @@ func TestLeaderKeepsItsRecordsIfTheStoreCannotReplaceThem(t *testing.T) {
 	})
 }
 
-// The cluster is recovered from an old copy, and producers write before anybody claims the store.
+// The cluster is recovered from old metadata, and producers write before anybody runs `kctl store
+// claim`.
 func TestStoreClaimLosesNoAcknowledgedRecords(t *testing.T) {
 	for name, c := range map[string]struct {
 		setting      string

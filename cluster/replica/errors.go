@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// UnknownPartitionError refuses a partition index that the topic does not have.
+// UnknownPartitionError means that the topic has no partition with the requested index.
 type UnknownPartitionError struct {
 	Topic     string
 	Partition int32
@@ -16,9 +16,9 @@ func (e *UnknownPartitionError) Error() string {
 	return fmt.Sprintf("topic %q has no partition %d", e.Topic, e.Partition)
 }
 
-// NotLeaderError refuses a request that only the leader may serve. Waiting requests also end with
-// it when the leadership ends. Leader is -1 if nobody leads. Epoch is the newest leader epoch that
-// this broker knows.
+// NotLeaderError rejects a request that only the leader may serve. Waiting requests also fail with
+// it when the leadership ends. Leader is -1 if the partition has no leader. Epoch is the newest
+// leader epoch that this broker knows.
 type NotLeaderError struct {
 	Leader metadata.BrokerID
 	Epoch  metadata.LeaderEpoch
@@ -35,8 +35,8 @@ func whoLeads(leader metadata.BrokerID, epoch metadata.LeaderEpoch) string {
 	return fmt.Sprintf("broker %d is the leader in epoch %d", leader, epoch)
 }
 
-// FencedEpochError refuses a client whose leader epoch is older than the current one (KIP-320). It carries the current
-// leader, which the newest fetch versions send along.
+// FencedEpochError rejects a client whose leader epoch is older than the current one (KIP-320). It
+// carries the current leader, which the newest Fetch versions include in the response.
 type FencedEpochError struct {
 	Requested metadata.LeaderEpoch
 	Current   metadata.LeaderEpoch
@@ -47,14 +47,16 @@ func (e *FencedEpochError) Error() string {
 	return fmt.Sprintf("leader epoch %d is older than the current epoch %d", e.Requested, e.Current)
 }
 
-// UnknownEpochError refuses a client that knows a newer leader epoch than this broker: its image is behind (KIP-320).
+// UnknownEpochError rejects a client that knows a newer leader epoch than this broker, whose image
+// is therefore behind (KIP-320).
 type UnknownEpochError struct{ Requested, Current metadata.LeaderEpoch }
 
 func (e *UnknownEpochError) Error() string {
 	return fmt.Sprintf("leader epoch %d is newer than the latest known epoch %d", e.Requested, e.Current)
 }
 
-// NotEnoughReplicasError refuses an append with acks=all while the ISR is smaller than min.insync.replicas. Nothing was written.
+// NotEnoughReplicasError rejects an append with acks=all while the ISR is smaller than
+// min.insync.replicas. Nothing was written.
 type NotEnoughReplicasError struct{ InSync, Wanted int }
 
 func (e *NotEnoughReplicasError) Error() string {
@@ -69,8 +71,8 @@ func (e *NotEnoughReplicasAfterAppendError) Error() string {
 	return fmt.Sprintf("not enough in-sync replicas after the append: %d in sync, %d required", e.InSync, e.Wanted)
 }
 
-// HighWatermarkBehindError refuses to report a new leader's high watermark while it may be lower than the one that clients have
-// seen under the leader before (KIP-207).
+// HighWatermarkBehindError means that a new leader cannot report its high watermark yet, because it
+// may be lower than the one that clients have seen under the previous leader (KIP-207).
 type HighWatermarkBehindError struct{ HighWatermark, EpochStart int64 }
 
 func (e *HighWatermarkBehindError) Error() string {
@@ -78,14 +80,15 @@ func (e *HighWatermarkBehindError) Error() string {
 		e.HighWatermark, e.EpochStart)
 }
 
-// NotReplicaError refuses a follower that has no replica of the partition, or is not registered.
+// NotReplicaError rejects a follower that has no replica of the partition, or is not registered.
 type NotReplicaError struct{ Broker metadata.BrokerID }
 
 func (e *NotReplicaError) Error() string {
 	return fmt.Sprintf("broker %d has no replica of the partition", e.Broker)
 }
 
-// StaleBrokerError refuses a follower that is not the registered incarnation of its broker (KIP-903).
+// StaleBrokerError rejects a follower that is not the registered incarnation of its broker
+// (KIP-903).
 type StaleBrokerError struct{ Broker metadata.BrokerID }
 
 func (e *StaleBrokerError) Error() string {
@@ -110,16 +113,16 @@ func (e *DeleteRecordsTimeoutError) Error() string {
 	return "not all replicas have deleted the records yet"
 }
 
-// IngestEndingError refuses a producer while a mirror or a restore of the partition is about to end.
-// The producer should retry.
+// IngestEndingError rejects a producer while a mirror or a restore of the partition is about to
+// end. The producer should retry.
 type IngestEndingError struct{ Topic, Owner string }
 
 func (e *IngestEndingError) Error() string {
 	return fmt.Sprintf("topic %s will accept writes when %s has finished copying it", e.Topic, e.Owner)
 }
 
-// NotIngestingError refuses copied batches for a partition that is not being copied, or whose copy
-// has ended.
+// NotIngestingError rejects the batches of a mirror or a restore for a partition that is not
+// ingesting, or whose ingest has ended.
 type NotIngestingError struct{}
 
 func (e *NotIngestingError) Error() string {
@@ -133,8 +136,8 @@ func (e *IngestBacklogError) Error() string {
 	return "the mirror or restore is waiting for the in-sync followers to catch up"
 }
 
-// ArchiveCatchUpError says that an elected leader lacks archived records, and serves nobody until it
-// has them.
+// ArchiveCatchUpError means that an elected leader is missing archived records, and serves no
+// requests until it has them.
 type ArchiveCatchUpError struct {
 	End, ArchiveEnd int64
 	Unclaimed       bool  // the archive's end is unknown until `kctl store claim` has run

@@ -19,18 +19,19 @@ import (
 // failureCheckInterval is how often the set checks for replicas that cannot be served or written.
 const failureCheckInterval = time.Second
 
-// partitionsPerCheckInterval slows the periodic check on a healthy broker, which waits one failureCheckInterval for every
-// partitionsPerCheckInterval partitions in the cluster. A log that fails triggers a check at once.
+// partitionsPerCheckInterval slows the periodic check on a healthy broker, which waits one
+// failureCheckInterval for every partitionsPerCheckInterval partitions in the cluster. A log that
+// fails triggers a check immediately.
 const partitionsPerCheckInterval = 5000
 
 // handleFailedReplicas is the loop that handles replicas whose logs cannot be served or written.
 // The controller does not notice when a single log fails, because this broker still sends
 // heartbeats. Producers with acks=all would wait replica.lag.time.max.ms for a follower that cannot
-// write. So the broker itself gives up the leadership and leaves the ISR, if other replicas can
-// take over.
+// write. The broker therefore resigns the leadership and leaves the ISR, if other replicas can take
+// over.
 //
-// A damaged log is set aside and copied again from the leader, but only after the replica has left
-// the ISR and the ELR, so that an empty log cannot be elected. The only copy of a partition is left
+// A corrupt log is quarantined and rebuilt from the leader, but only after the replica has left the
+// ISR and the ELR, so that an empty log cannot be elected. The only replica of a partition is left
 // untouched for the operator. A log that failed to open for a transient reason, such as a full
 // disk, is opened again. Each pass of the loop starts from the current state, so a request that
 // failed is repeated.
@@ -79,15 +80,15 @@ func (s *Set) handleFailedReplicas(ctx context.Context) {
 type failedReplicas struct {
 	some       bool                        // a replica is broken, even if it needs no action yet
 	unservable []controller.TopicPartition // in the ISR or ELR, and another replica can take over
-	blocked    []controller.TopicPartition // followers that hold up an ISR which is large enough without them
-	corrupt    []*Partition                // outside the ISR and ELR, and there is a leader to copy from
+	blocked    []controller.TopicPartition // followers that block an ISR which is large enough without them
+	corrupt    []*Partition                // outside the ISR and ELR, and there is a leader to rebuild from
 	unrewound  []*Partition                // outside the ISR and ELR, and the log may have missed a rewind
-	unopened   []*Partition                // what kept the log from being opened or rewound may be over
+	unopened   []*Partition                // the cause that prevented opening or rewinding the log may be gone
 }
 
 func (s *Set) findFailures() (f failedReplicas) {
 	for p := range s.partitions {
-		if p.log != nil && p.log.FilesMissing() && p.role.Load().err == nil { // no request may have met that yet
+		if p.log != nil && p.log.FilesMissing() && p.role.Load().err == nil { // no request may have noticed that yet
 			p.fail(p.offlineError(p.log.Err()))
 		}
 		r, name := p.role.Load(), controller.TopicPartition{Topic: p.Topic(), Partition: p.Index()}
@@ -118,8 +119,8 @@ func (s *Set) findFailures() (f failedReplicas) {
 	return f
 }
 
-// blocksISR reports whether p is an in-sync follower that cannot copy what its leader has. Producers with acks=all would
-// wait replica.lag.time.max.ms for it.
+// blocksISR reports whether p is an in-sync follower that cannot write its leader's records.
+// Producers with acks=all would wait replica.lag.time.max.ms for it.
 func (s *Set) blocksISR(p *Partition, r *role) bool {
 	if r.err != nil || r.leads || p.log.CheckWritable() == nil || !slices.Contains(r.meta.ISR, s.self) {
 		return false
@@ -150,19 +151,20 @@ func isInISROrELR(m *metadata.Partition, id metadata.BrokerID) bool {
 }
 
 // isTransient reports whether the cause of err can go away without a restart: a full or stalled
-// disk, or a lack of file descriptors.
+// disk, or too many open files.
 func isTransient(err error) bool {
 	return errors.As(err, new(*files.FullError)) || errors.As(err, new(*files.StallError)) ||
 		errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || files.IsOutOfDescriptors(err)
 }
 
-// isBroken reports whether the log is offline or damaged.
+// isBroken reports whether the log is offline or corrupt.
 func (p *Partition) isBroken() bool {
 	r := p.role.Load()
 	return r.err != nil && !p.IsRemoved() || p.hasCorruptionOrHoles()
 }
 
-// hasCorruptionOrHoles reports whether an open log has damage, or the holes that a repair has made of it.
+// hasCorruptionOrHoles reports whether an open log has corrupt records, or holes where a repair has
+// discarded them.
 func (p *Partition) hasCorruptionOrHoles() bool {
 	return p.log != nil && (p.log.KnownCorruption() != nil || p.log.Mark().HasHoles())
 }
@@ -170,11 +172,12 @@ func (p *Partition) hasCorruptionOrHoles() bool {
 // Offline reports whether the replica's log could not be opened or has failed.
 func (p *Partition) Offline() bool { return p.role.Load().err != nil && !p.IsRemoved() }
 
-// OnCorruption tells the set that a log was found to be damaged. It is called by
+// OnCorruption notifies the set that a log was found to be corrupt. It is called by
 // storage.DirsOptions.OnCorruption.
 func (s *Set) OnCorruption(*commitlog.Log, commitlog.Corruption) { timeutil.Wake(s.failureWake) }
 
-// rebuildCorruptLog sets a damaged log aside and begins a new one, which the leader fills.
+// rebuildCorruptLog quarantines a corrupt log and begins an empty one, which is then replicated
+// from the leader.
 func (s *Set) rebuildCorruptLog(ctx context.Context, p *Partition) error {
 	s.applying.Lock()
 	defer s.applying.Unlock()
@@ -226,8 +229,8 @@ func (p *Partition) openRequest() storage.OpenRequest {
 	}
 }
 
-// onPartitionFailed wakes the resign loop for a partition that went offline, unless the partition
-// was only deleted or moved.
+// onPartitionFailed wakes handleFailedReplicas for a partition that went offline, unless the
+// partition was only deleted or reassigned.
 func (s *Set) onPartitionFailed(_ *Partition, err error) {
 	var gone *metadata.UnknownTopicIDError
 	var moved *RemovedError

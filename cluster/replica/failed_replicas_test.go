@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// One batch with too high an epoch may be damage. Two show that the metadata is older.
+// One batch with too high an epoch may be corruption. Two show that the metadata is older than the
+// log.
 func TestLogAheadOfTheMetadataIsKept(t *testing.T) {
 	for batches := 1; batches <= 2; batches++ {
 		s := newTestBroker(t, vfs.NewMem(1))

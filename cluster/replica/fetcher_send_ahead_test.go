@@ -64,7 +64,7 @@ func sendAheadResponse(after int64) *kmsg.FetchResponse {
 	return resp
 }
 
-// nextGrant reads requests up to one that names the partition, and returns its fetch offset.
+// nextGrant reads requests up to one that lists the partition, and returns its fetch offset.
 func (l *sendAheadLeader) nextGrant() int64 {
 	for {
 		if req, _ := l.main.next(); len(req.Topics) > 0 {
@@ -86,7 +86,7 @@ func (l *sendAheadLeader) discardRequests() {
 	_ = l.main.conn.SetReadDeadline(time.Time{})
 }
 
-// send answers with one record at an offset, and returns the end of the follower's log afterwards.
+// send responds with one record at an offset, and returns the end of the follower's log afterwards.
 func (l *sendAheadLeader) send(lane fakeLeader, run, offset, after int64) int64 {
 	p, resp := kmsg.NewFetchResponseTopicPartition(), sendAheadResponse(after)
 	p.RecordBatches = keyed(lane.t, offset, "k", "v", 0)

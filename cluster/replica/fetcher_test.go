@@ -48,10 +48,10 @@ func (l fakeLeader) next() (*kmsg.FetchRequest, uint32) {
 	return req, correlation
 }
 
-// ignore reads requests without answering, until the connection is closed.
+// ignore reads requests without responding, until the connection is closed.
 func (l fakeLeader) ignore() { _, _ = io.Copy(io.Discard, l.conn) }
 
-// begin answers without records, and gives the session an id.
+// begin responds without records, and assigns the session an id.
 func (l fakeLeader) begin(correlation uint32, session int32) {
 	l.t.Helper()
 	l.respond(correlation, &kmsg.FetchResponse{SessionID: session})
@@ -97,7 +97,7 @@ func follows(t *testing.T, settings FetchSettings, dial func(context.Context) (n
 	return s
 }
 
-// sendUnlessDone gives the test v unless it is over.
+// sendUnlessDone sends v to the test, unless ctx has ended.
 func sendUnlessDone[T any](ctx context.Context, to chan<- T, v T) error {
 	select {
 	case to <- v:
@@ -107,8 +107,8 @@ func sendUnlessDone[T any](ctx context.Context, to chan<- T, v T) error {
 	}
 }
 
-// The sizes and the wait of a follower's requests are those that are set, and so is how long it waits for a leader that
-// says nothing.
+// A follower's requests use the configured sizes and wait time, and it waits for the configured
+// timeout for a leader that does not respond.
 func TestFollowerFetchesUseConfiguredSettings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dials := make(chan fakeLeader)
@@ -161,7 +161,7 @@ func TestFetchBackoffGrowsToMaximum(t *testing.T) {
 	})
 }
 
-// Otherwise a write with karst.durability=fsync would wait for that report in vain.
+// Otherwise a write with karst.durability=fsync would wait for a report that never arrives.
 func TestSyncBeforeFollowerIsPublishedIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := followsAhead(t)
@@ -180,8 +180,8 @@ func TestSyncBeforeFollowerIsPublishedIsReported(t *testing.T) {
 	})
 }
 
-// If the new log took the records that were fetched for the old one, it could lack those before
-// them, and the gap would look like a result of compaction.
+// If the new log accepted the records that were fetched for the old one, it could be missing the
+// records before them, and the gap would look like a result of compaction.
 func TestResponseForOldLogIsNotAppendedToRebuiltLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := followsAhead(t)

@@ -17,13 +17,15 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// A follower whose log is from before a recovery of the metadata compares it with the leader's; see
-// replication.Follower.CompareBatches. A fetch would count towards the ISR, so the partition is left out of
-// requests until then. The comparison has its own goroutines, because it waits for two disks.
+// A follower whose log predates a metadata recovery compares its batches with the leader's; see
+// replication.Follower.CompareBatches. A fetch would count towards the ISR, so the partition is
+// left out of requests until then. The comparison runs on its own goroutines, because it waits for
+// two disks.
 
-const batchCompareWorkers = 4 // of one session
+const batchCompareWorkers = 4 // per session
 
-// ErrUndetermined says that asking a broker again is of no use, because it cannot know the answer.
+// ErrUndetermined means that a broker cannot determine the requested information about its log, so
+// there is no use in asking it again.
 var ErrUndetermined = errors.New("the broker cannot provide the requested information about its log")
 
 // SampleRequest asks a leader to describe its log at an offset.
@@ -34,7 +36,7 @@ type SampleRequest struct {
 	Offset    int64
 }
 
-// Sample answers a follower's request. It reads the disk.
+// Sample handles a follower's SampleRequest. It reads the disk.
 func (s *Set) Sample(q SampleRequest) (replication.LogSample, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {

@@ -15,12 +15,12 @@ import (
 type cursor struct {
 	session    *FollowerSession
 	key        partitionKey
-	p          *Partition        // nil if this broker has no open replica; err then says why
+	p          *Partition        // nil if this broker has no open replica; err then holds the reason
 	startCheck *cachedStartCheck // only FollowerSession.Fetch uses it
 
 	// Guarded by p.mu. While p is nil, only the main lane uses them.
 	sender      replication.Sender
-	sentUpTo    int64 // p.appended when the follower last had been sent all; -1: not in this run
+	sentUpTo    int64 // p.appended when all records had last been sent; -1: not in this run
 	sentHW      int64 // the high watermark that was last sent to the follower
 	sentStart   int64
 	resp        replication.FetchResponse // result of Leader.ValidateFetch
@@ -29,7 +29,7 @@ type cursor struct {
 	sentOn      replication.Lane // where the last records were sent
 	attached    bool             // the cursor is in p.mu.cursors
 	awaitsFetch bool             // an error was sent, or a fetch is being checked
-	reading     bool             // a lane reads records for it, without the lock
+	reading     bool             // a lane is reading records for it, without the lock
 	throttled   bool             // the follower is throttled and gets no records for a while
 	syncNow     bool             // the next response asks for a sync; see WaitDurable
 
@@ -39,7 +39,8 @@ type cursor struct {
 	next           *cursor
 }
 
-// beginFetch moves the cursor as a fetch asks. Nothing is sent until the fetch has been checked.
+// beginFetch moves the cursor to the position of a fetch. Nothing is sent until the fetch has been
+// validated.
 func (c *cursor) beginFetch(q fetchPosition) {
 	c.p.mu.Lock()
 	defer c.p.mu.Unlock()
@@ -64,20 +65,22 @@ func (c *cursor) unsentLocked(end int64) int64 {
 	return c.p.appended.Load() - c.sentUpTo
 }
 
-// failsLocked reports whether the last fetch is answered with something other than records.
+// failsLocked reports whether the response to the last fetch is an error or a divergence instead of
+// records.
 func (c *cursor) failsLocked() bool {
 	return c.err != nil || c.resp.Diverging != nil || c.resp.Failure != replication.NoFailure
 }
 
-// waitsLocked reports whether nothing may be sent now. Only records follow records that are in
-// flight. Anything else answers the fetch that acknowledges the last of them.
+// waitsLocked reports whether nothing may be sent now. While records are in flight, only further
+// records may follow them. Anything else is sent in response to the fetch that acknowledges the
+// last of them.
 func (c *cursor) waitsLocked(end int64) bool {
 	return c.awaitsFetch || c.reading || c.sender.InFlight() && (c.failsLocked() || !c.sender.SendsAhead(end))
 }
 
 // awaitEpoch holds the fetch of a follower that knows a later leader epoch than this broker's role
-// r. When this broker applies that epoch, the fetch is answered with an error, so the follower
-// retries once instead of polling. It returns false if the role is no longer r.
+// r. When this broker applies that epoch, the fetch gets an error, so the follower retries once
+// instead of polling. It returns false if the role is no longer r.
 func (c *cursor) awaitEpoch(r *role) bool {
 	c.p.mu.Lock()
 	defer c.p.mu.Unlock()
@@ -119,8 +122,8 @@ func (c *cursor) requeueLocked() {
 	}
 }
 
-// throttleLocked keeps the cursor out of responses for the duration of pause, to throttle the
-// follower. The caller holds the partition's lock.
+// throttleLocked keeps the cursor out of responses for the given delay, to throttle the follower.
+// The caller holds the partition's lock.
 func (c *cursor) throttleLocked(delay time.Duration) {
 	if c.throttled {
 		return
@@ -198,7 +201,7 @@ func (p *Partition) readForFollower(c *cursor, lane replication.Lane, maxBytes i
 	return res, true
 }
 
-// beginResponseLocked returns all of the next response but its records.
+// beginResponseLocked returns the next response without its records.
 func (c *cursor) beginResponseLocked(r *role, lane replication.Lane) (res FollowerRead, ok bool) {
 	p := c.p
 	res = FollowerRead{TopicID: c.key.topic, Partition: c.key.index, Position: c.sender.Next()}
@@ -252,7 +255,8 @@ func (c *cursor) beginResponseLocked(r *role, lane replication.Lane) (res Follow
 	}
 	c.sentHW, c.sentStart = hw, res.LogStart
 	res.MustRebuild = c.resp.MustRebuild
-	// A follower whose own default is cache would not sync until its next background flush.
+	// A follower whose own default is karst.durability=cache would not sync until its next
+	// background flush.
 	res.SyncNow, c.syncNow = c.syncNow || from < end && p.Settings().Log.Fsync, false
 	c.awaitsFetch = res.Err != nil || res.Diverging != nil
 	return res, true

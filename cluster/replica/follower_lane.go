@@ -22,18 +22,19 @@ const (
 // maxResponseSlices bounds the partitions with records in one response. Each holds a file open until it is sent.
 const maxResponseSlices = 512
 
-// followerLane is what waits to be sent on one connection of a FollowerSession, whose lock guards it.
+// followerLane holds the data that is waiting to be sent on one connection of a FollowerSession.
+// The session's lock guards it.
 type followerLane struct {
 	pipeline    replication.Pipeline
 	ready       cursorList
 	updateAt    time.Time       // when the first delay of a cursor in ready ends
 	urgent      int             // how many cursors in ready have records or an error
-	forced      bool            // the next response leaves at once, even if it is empty
+	forced      bool            // the next response is sent immediately, even if it is empty
 	wake        func(time.Time) // see Wait; nil if no fetch waits
-	notifiedDue time.Time       // the time that wake's owner knows
+	notifiedDue time.Time       // the time that was last passed to wake
 }
 
-// due returns when the next response should leave, at the latest at deadline.
+// due returns when the next response should be sent, at the latest at deadline.
 func (l *followerLane) due(deadline time.Time) time.Time {
 	at := deadline
 	switch {
@@ -50,7 +51,7 @@ func (l *followerLane) due(deadline time.Time) time.Time {
 	return at
 }
 
-// notify tells the waiting fetch if its response is due sooner than it knows.
+// notify notifies the waiting fetch if its response is now due earlier than before.
 func (l *followerLane) notify() {
 	if at := l.due(l.notifiedDue); l.wake != nil && at.Before(l.notifiedDue) {
 		l.notifiedDue = at
@@ -88,8 +89,9 @@ func (l *cursorList) pop() *cursor {
 	return c
 }
 
-// Wakeups defers the waking of followers, so that one request's appends to several partitions reach a follower in one response. It
-// belongs to one goroutine. A nil Wakeups wakes at once.
+// Wakeups defers the waking of followers, so that one request's appends to several partitions reach
+// a follower in one response. It belongs to one goroutine. With a nil Wakeups, followers are woken
+// immediately.
 type Wakeups struct{ sessions []*FollowerSession }
 
 func (w *Wakeups) add(f *FollowerSession) {
@@ -111,7 +113,7 @@ func (w *Wakeups) Fire() {
 	w.sessions = w.sessions[:0]
 }
 
-// respondNow makes the session respond at once, so that the follower fetches again.
+// respondNow makes the session respond immediately, so that the follower fetches again.
 func (f *FollowerSession) respondNow() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -120,7 +122,7 @@ func (f *FollowerSession) respondNow() {
 	}
 }
 
-// laneFor returns the lane for a partition that has so many bytes to send.
+// laneFor returns the lane for a partition that has the given number of bytes to send.
 func (f *FollowerSession) laneFor(unsent int64) replication.Lane {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -169,8 +171,8 @@ func (f *FollowerSession) enqueue(c *cursor, unsent int64, delay time.Duration, 
 	return l.wake != nil
 }
 
-// Acknowledge records a fetch on a lane, which the follower has sent after it had handled so many of
-// that lane's responses. It returns a time before which the fetch cannot have been sent.
+// Acknowledge records a fetch on a lane, which the follower sent after it had handled the given
+// number of that lane's responses. It returns a time before which the fetch cannot have been sent.
 func (f *FollowerSession) Acknowledge(lane replication.Lane, responses int64) (earliest time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -178,15 +180,17 @@ func (f *FollowerSession) Acknowledge(lane replication.Lane, responses int64) (e
 	return f.mu.lanes[lane].pipeline.Acknowledged(responses)
 }
 
-// IsDue reports whether a lane's next response should leave now. An empty one leaves at deadline.
+// IsDue reports whether a lane's next response should be sent now. An empty response is due at
+// deadline.
 func (f *FollowerSession) IsDue(lane replication.Lane, deadline time.Time) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return time.Until(f.mu.lanes[lane].due(deadline)) <= 0
 }
 
-// Wait calls wake with the time at which a lane's next response is due, and until the next Read
-// again whenever that time moves closer. wake is called under a lock and must not block.
+// Wait calls wake with the time at which a lane's next response is due. Until the next Read, it
+// calls wake again whenever that time becomes earlier. wake is called under a lock and must not
+// block.
 func (f *FollowerSession) Wait(lane replication.Lane, deadline time.Time, wake func(due time.Time)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -195,10 +199,10 @@ func (f *FollowerSession) Wait(lane replication.Lane, deadline time.Time, wake f
 	wake(l.notifiedDue)
 }
 
-// Read makes a lane's next response. It reads the queued partitions, up to maxBytes plus one batch,
-// and appends the results to the given slice. The rest stays queued. A partition's records can move
-// from the main lane to the bulk lane without a pause, so the follower must first handle the
-// responses of the main lane up to the number after.
+// Read builds a lane's next response. It reads the queued partitions, up to maxBytes plus one
+// batch, and appends the results to the given slice. The rest stays queued. A partition can switch
+// from the main lane to the bulk lane while records are in flight, so the follower must first
+// handle the main lane's responses up to the number in the result after.
 func (f *FollowerSession) Read(lane replication.Lane, maxBytes int, into []FollowerRead) (_ []FollowerRead, after int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// Two followers of one leader whose sessions had the same id threw each other out, a second at a time.
+// If two followers of one leader had sessions with the same id, they would keep closing each
+// other's session.
 func TestSessionsOfFollowersHaveDifferentIDs(t *testing.T) {
 	var f followerSessions
 	for _, from := range []int32{0, math.MaxInt32 - 3, -3} {

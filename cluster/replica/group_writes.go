@@ -8,14 +8,16 @@ import (
 )
 
 const (
-	// groupBatchBytes fits into a segment of the default size.
+	// groupBatchBytes is the default limit for one batch of a group coordinator. It fits into a
+	// segment of the default size.
 	groupBatchBytes = 64 << 20
-	// usualGroupBatchBytes is as much as a coordinator puts into a batch by choice.
+	// usualGroupBatchBytes is the size up to which a coordinator fills a batch with changes that it
+	// could divide.
 	usualGroupBatchBytes = 1 << 20
 )
 
-// GroupBatchBytes returns the size up to which a coordinator of groups fills a batch, and the limit
-// for a change that it cannot divide. The broker's message.max.bytes is meant for producers, so only
+// GroupBatchBytes returns the size up to which a group coordinator fills a batch, and the limit for
+// a change that it cannot divide. The broker's message.max.bytes is meant for producers, so only
 // the topic's own max.message.bytes lowers the limit.
 func (p *Partition) GroupBatchBytes() (usual, limit int) {
 	s := p.Settings()
@@ -26,9 +28,10 @@ func (p *Partition) GroupBatchBytes() (usual, limit int) {
 	return min(limit, usualGroupBatchBytes, int(s.Log.SegmentBytes)), limit
 }
 
-// GroupWriteTask is the work under which a coordinator reports that a group's change is too large for
-// this partition. The group's smaller writes go on and prove nothing, so the failure
-// ends when the settings change, or when the group has stopped trying.
+// GroupWriteTask returns the taskhealth.Task under which a coordinator reports that a group's change
+// is too large for this partition. The group's smaller writes still succeed, which does not mean
+// that the problem is solved. The failure therefore ends only when the settings change, or when the
+// group has stopped trying.
 func (p *Partition) GroupWriteTask(group string) taskhealth.Task {
 	return taskhealth.Task{
 		Kind: taskhealth.GroupWrites, Topic: p.Topic(), Partition: p.Index(), Group: group, Expiry: time.Minute,

@@ -47,7 +47,7 @@ func (s *Set) HandOver(ctx context.Context, handovers []controller.Handover, opt
 	s.env.confirmer.fetches.poll(func() bool {
 		pending = slices.DeleteFunc(pending, func(h *pendingHandover) bool {
 			p, err := s.ByID(h.TopicID, h.Partition)
-			if err != nil { // the replica was moved away, or is not open yet
+			if err != nil { // the replica was reassigned, or is not open yet
 				elsewhere, ok := errors.AsType[*NotLeaderError](err)
 				return ok && elsewhere.Epoch > h.LeaderEpoch
 			}

@@ -11,19 +11,19 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// maxUncommittedIngestBytes is how many bytes a leader that a mirror or a restore writes to may be ahead
-// of its in-sync followers. No producer waits for the followers, so without a bound they would fall
-// out of the ISR.
+// maxUncommittedIngestBytes is how far an ingesting leader may be ahead of its in-sync followers.
+// No producer waits for the followers, so without a bound they would fall out of the ISR.
 const maxUncommittedIngestBytes = 32 << 20
 
-// Ingester is the interface through which a mirror or a restore writes to a partition that this
-// broker leads and that is copying (metadata.Ingest). Batches keep the offsets and leader epochs that
-// they have in the other cluster or in the backup. Followers replicate them as usual, and producers
-// are refused until the copy has ended.
+// Ingester is the interface through which a mirror or a restore writes to an ingesting partition
+// (metadata.Ingest) that this broker leads. Batches keep the offsets and leader epochs that they have
+// in the source cluster or in the backup. Followers replicate them as usual, and producers are
+// rejected until the ingest has ended.
 //
-// The partition's leader epoch always stays above the copied epochs; see RaiseEpochAbove. The log's end
-// is the only record of progress, so no checkpoint can disagree with it. A caller keeps nothing but
-// the leader epoch in which it has read that end, and every append names this epoch.
+// The partition's leader epoch always stays above the ingested epochs; see RaiseEpochAbove. The log
+// end offset is the only record of progress, so no checkpoint can disagree with it. A caller
+// remembers only the leader epoch in which it read that offset, and passes this epoch to every
+// append.
 type Ingester struct{ p *Partition }
 
 // AsIngester returns the Ingester for a partition.
@@ -35,12 +35,12 @@ type IngestState struct {
 	Start, End, HighWatermark int64
 	LastEpoch                 metadata.LeaderEpoch // the leader epoch of the last batch, or -1
 	// Synced is the offset up to which all in-sync replicas have synced the log, or -1 if that is
-	// unknown. In IngestDraining they sync after every append. Nothing is copied again after EndIngest,
-	// so a copy that must be complete ends only once Synced has reached the source's end.
-	// While it drains, Synced is also -1 until those replicas have saved the log start.
+	// unknown. In the phase metadata.IngestDraining they sync after every append. Nothing is ingested
+	// again after metadata.EndIngest, so an ingest that must be complete ends only once Synced has
+	// reached the source's end. While the ingest drains, Synced is also -1 until those replicas
+	// have saved the log start offset.
 	Synced int64
-	// Bytes is the log's size, or the largest number if a part of the log is only in the object
-	// store.
+	// Bytes is the log's size, or math.MaxInt64 if a part of the log is only in the object store.
 	Bytes int64
 	// CompactedTo is how far compaction has reached in this replica; see commitlog.Compactor.CompactedUpTo.
 	CompactedTo int64
@@ -128,10 +128,10 @@ func (c Ingester) AppendIngested(epoch metadata.LeaderEpoch, batches []byte) err
 	return p.handleAppendError(err)
 }
 
-// RaiseEpochAbove reports whether the partition's leader epoch is above the given leader epoch of the
-// source. If not, it queues a command that raises the epoch, which begins a new leadership. Call it
-// for each epoch that the source reports, because clients that move over from the source ignore
-// metadata with a lower epoch.
+// RaiseEpochAbove reports whether the partition's leader epoch is above the given leader epoch of
+// the source. If not, it queues a command that raises the epoch, which begins a new leadership.
+// Call it for each epoch that the source reports, because clients that switch over from the source
+// ignore metadata with a lower epoch.
 func (c Ingester) RaiseEpochAbove(source metadata.LeaderEpoch) bool {
 	r := c.p.role.Load()
 	if r.meta.LeaderEpoch > source {
@@ -143,10 +143,10 @@ func (c Ingester) RaiseEpochAbove(source metadata.LeaderEpoch) bool {
 	return false
 }
 
-// AdvanceStart raises the log start, at most to the high watermark. The followers learn of it with
-// their next fetch. IngestState.Synced shows when it would survive a crash.
+// AdvanceStart raises the log start offset, at most to the high watermark. The followers learn of
+// it with their next fetch. IngestState.Synced shows when it would survive a crash.
 //
-// Errors: *NotLeaderError, *NotIngestingError, those of the disk.
+// Errors: *NotLeaderError, *NotIngestingError, and disk errors.
 func (c Ingester) AdvanceStart(to int64) error {
 	p := c.p
 	r := p.role.Load()
@@ -172,7 +172,8 @@ func (c Ingester) EndOf(epoch metadata.LeaderEpoch) (commitlog.EpochEnd, error) 
 // an archived batch has been loaded.
 func (c Ingester) LastBatch() (batch.Batch, error) { return c.BatchAt(c.p.log.End() - 1) }
 
-// BatchAt is like Last for the batch that has an offset, or else the next one.
+// BatchAt is like LastBatch, but returns the batch that contains the given offset, or else the next
+// one.
 func (c Ingester) BatchAt(offset int64) (batch.Batch, error) {
 	s, err := c.p.log.Read(commitlog.ReadOptions{From: offset, Before: c.p.log.End(), MaxBytes: 1, WholeFirst: true})
 	if errors.As(err, new(*commitlog.NotLocalError)) {
@@ -198,8 +199,8 @@ func (c Ingester) BatchAt(offset int64) (batch.Batch, error) {
 // LastAppend returns when this replica last wrote a batch, also before a restart; zero if unknown.
 func (c Ingester) LastAppend() time.Time { return c.p.log.LastAppendTime() }
 
-// HeldCompaction stands for the committed records that a replica had at one moment. A copying
-// partition compacts only the records that its mirror has released.
+// HeldCompaction identifies the records that a replica had committed at one moment, and that it may
+// not compact yet. An ingesting partition compacts only the records that its mirror has released.
 type HeldCompaction struct {
 	MinLag time.Duration // min.compaction.lag.ms
 	p      *Partition
@@ -207,7 +208,8 @@ type HeldCompaction struct {
 	end    int64
 }
 
-// HeldCompaction returns false if all committed records are released. It works on followers too.
+// HeldCompaction returns the committed records that may not be compacted yet, or false if all have
+// been released. It works on followers too.
 func (c Ingester) HeldCompaction() (HeldCompaction, bool) {
 	p, r := c.p, c.p.role.Load()
 	if r.err != nil {
@@ -225,11 +227,11 @@ func (h HeldCompaction) Release() {
 }
 
 // Foreign reports whether the log's offsets and transactions still belong to the source of the
-// copy.
+// ingest.
 func (c Ingester) Foreign() bool { return c.p.role.Load().meta.Ingest.SourceOwnsLog() }
 
-// ProduceError returns the error that producers get because the partition is being copied, or nil if it
-// is not.
+// ProduceError returns the error that producers get because the partition is ingesting, or nil if
+// it is not.
 //
 // Errors: *metadata.IngestingError, *IngestEndingError.
 func (c Ingester) ProduceError() error { return c.p.role.Load().ingestProduceError(c.p.topic.name) }
@@ -251,9 +253,9 @@ func isIngestFinishing(c *metadata.Ingest) bool {
 	return c != nil && (c.Phase == metadata.IngestDraining || c.Phase == metadata.IngestEnding)
 }
 
-// logConfigForIngest returns the configuration of a log whose partition has the copy state c, which
-// may be nil. During a copy, producer ids that may collide with local ones do not expire, so that
-// each replica still knows them when the copy ends; see producer.IngestEndMarkers.
+// logConfigForIngest returns the configuration of a log whose partition has the ingest state c,
+// which may be nil. During an ingest, producer ids that may collide with local ones do not expire,
+// so that each replica still knows them when the ingest ends; see producer.IngestEndMarkers.
 func (s *Settings) logConfigForIngest(c *metadata.Ingest) commitlog.Config {
 	config := s.Log
 	config.SuspendCleanup = c != nil && c.HoldRetention
@@ -263,8 +265,8 @@ func (s *Settings) logConfigForIngest(c *metadata.Ingest) commitlog.Config {
 	return config
 }
 
-// prepareIngest reconfigures a log for the copy state in m, and truncates it if m has a new
-// metadata.Rewind. It runs before the partition takes the role that m gives it.
+// prepareIngest reconfigures a log for the ingest state in m, and truncates it if m has a new
+// metadata.Rewind. It runs before the partition takes its role from m.
 func (s *Set) prepareIngest(p *Partition, im *metadata.Image, m metadata.Partition) {
 	old := p.role.Load()
 	if old.err != nil || m.LeaderEpoch < old.meta.LeaderEpoch {

@@ -11,16 +11,17 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// The leader of a copying partition needs two changes of the metadata: one raises its leader epoch
-// above the source's, and one opens the partition for producers when the copy ends. One loop
-// proposes both for the whole broker, with one command for all partitions that are ready, and
+// The leader of an ingesting partition needs two kinds of metadata change: one raises its leader
+// epoch above the source's, and one opens the partition for producers when the ingest ends. One
+// loop proposes both for the whole broker, with one command for all partitions that are ready, and
 // sleeps while the queue is empty.
 //
-// A partition is opened only after its closing markers are synced on all in-sync replicas. The
-// metadata would survive a power cut, and nobody would copy lost records again. Each pass of the
-// loop reads the partition's current role and log, so a failed pass is simply repeated.
+// A partition is opened only after its closing markers are synced on all in-sync replicas.
+// Otherwise the metadata change could survive a power loss that the records do not, and nothing
+// would ingest them again. Each pass of the loop reads the partition's current role and log, so a
+// failed pass is simply repeated.
 
-// While partitions keep waiting, the pause between two passes over the queue grows from
+// While partitions keep waiting, the backoff between two passes over the queue grows from
 // minIngestBackoff to maxIngestBackoff.
 const (
 	minIngestBackoff = 5 * time.Millisecond
@@ -28,7 +29,7 @@ const (
 )
 
 // ingestQueue holds the mirrored or restored partitions whose leader needs a higher leader epoch or
-// the end of the copy (metadata.AlterIngest).
+// the end of the ingest (metadata.AlterIngest).
 type ingestQueue struct {
 	alter func(context.Context, metadata.AlterIngest) error
 	image func() *metadata.Image
@@ -36,7 +37,7 @@ type ingestQueue struct {
 	mu    struct {
 		sync.Mutex
 		// waiting maps a partition to the source's epoch that its leader epoch must exceed, or to
-		// -1 if its copy is ending.
+		// -1 if its ingest is ending.
 		waiting map[*Partition]metadata.LeaderEpoch
 	}
 }
@@ -142,12 +143,12 @@ func (q *ingestQueue) propose(ctx context.Context, changes []metadata.IngestChan
 }
 
 // syncsEveryAppend reports whether the replica syncs after every append, which it does with
-// karst.durability=fsync and while a copy is about to end.
+// karst.durability=fsync and while an ingest is about to end.
 func (p *Partition) syncsEveryAppend() bool {
 	return p.Settings().Log.Fsync || isIngestFinishing(p.role.Load().meta.Ingest)
 }
 
-// appendClosingMarkers appends the transaction markers that end a copy, and reports whether the
+// appendClosingMarkers appends the transaction markers that end an ingest, and reports whether the
 // partition may be opened for producers. It derives everything from the log, so it is safe to
 // repeat, also for the next leader.
 func (p *Partition) appendClosingMarkers(r *role, im *metadata.Image) (ready bool, err error) {

@@ -15,12 +15,12 @@ import (
 
 var runningIngest = metadata.Ingest{Phase: metadata.IngestRunning, Owner: "a test"}
 
-// ingestBroker is a broker that has given out producer ids, and copies the topic "c".
+// ingestBroker is a broker that has assigned producer ids, and ingests the topic "c".
 type ingestBroker struct {
 	*testBroker
 	t        *testing.T
 	id       uuid.UUID
-	commands int // that its leaders have proposed
+	commands int // the number of commands that its leaders have proposed
 }
 
 func newIngestBroker(t *testing.T, partitions int, replicas ...metadata.BrokerID) *ingestBroker {
@@ -199,15 +199,15 @@ func TestIngestPausesForLaggingFollowers(t *testing.T) {
 	}
 }
 
-// TestTopicRecreatedWithSameIDIsEmpty: the broker sees neither the deletion nor the creation, but
-// one change from the old topic to the new one.
+// The broker sees neither the deletion nor the creation, but a single change from the old topic to
+// the new one.
 func TestTopicRecreatedWithSameIDIsEmpty(t *testing.T) {
 	for _, down := range []bool{false, true} {
 		s := newIngestBroker(t, 1, 1)
 		s.mustIngest(0, keyed(t, 0, "k", "old", 0))
 		next := s.im
 		for _, c := range []metadata.Command{metadata.DeleteTopic{ID: s.id}, s.create(1, []metadata.BrokerID{1})} {
-			next, _, _ = next.Apply(next.Index()+1, c) // the state below shows a refusal
+			next, _, _ = next.Apply(next.Index()+1, c) // the check below detects a rejected command
 		}
 		delta := metadata.Diff(s.im, next)
 		if down {

@@ -26,9 +26,9 @@ const (
 // proposals in batches, because one slow broker changes the ISRs of thousands of partitions.
 //
 // Each partition has at most one proposal in flight. A proposed member holds the high watermark
-// back from the moment of the proposal, since the controller may elect it as soon as the change
-// commits. For the same reason a timeout is not taken for a refusal: the change may still be
-// applied, so the leader goes on counting those members and proposes again.
+// back from the moment of the proposal, because the controller may elect it as soon as the change
+// commits. For the same reason a timeout is not treated as a rejection: the change may still be
+// applied, so the leader continues to count those members and proposes again.
 type isrQueue struct {
 	awaitsFormerMember func(*Partition, metadata.BrokerID) bool
 
@@ -56,7 +56,8 @@ func (q *isrQueue) add(p *Partition, c *replication.Proposal) {
 	timeutil.Wake(q.more)
 }
 
-// run proposes queued changes in batches until ctx ends. Several goroutines may run it at once.
+// run proposes queued changes in batches until ctx ends. Several goroutines may run it
+// concurrently.
 func (q *isrQueue) run(ctx context.Context) {
 	for {
 		select {
@@ -126,8 +127,8 @@ func (q *isrQueue) logISRChange(p *Partition, c *replication.Proposal) {
 	}
 }
 
-// proposalOutcome classifies a proposal's error. Anything but a definite refusal is Unknown
-// (KIP-497).
+// proposalOutcome classifies a proposal's error. Anything but a definite rejection is an uncertain
+// outcome (KIP-497).
 func proposalOutcome(err error) replication.ProposalOutcome {
 	var gone *metadata.UnknownTopicIDError
 	var stale *metadata.StaleIncarnationError

@@ -29,8 +29,9 @@ func (s *Set) runLeaderChecks(ctx context.Context) {
 	}
 }
 
-// awaitLeaderCheck waits for pause. It returns sooner when the broker is isolated, since waiting
-// writes are answered only by a check, or when the controller's verdict lets other followers join.
+// awaitLeaderCheck waits for the given interval. It returns sooner when the broker is isolated,
+// because only a check fails the waiting writes, or when the set of impaired brokers changes so
+// that other followers may join the ISR.
 func (s *Set) awaitLeaderCheck(ctx context.Context, interval time.Duration) bool {
 	const step = 2 * timeutil.BaseInterval
 	impaired := s.env.impaired()
@@ -75,8 +76,9 @@ func (s *Set) tickLeaders(round, turns int) (needsController bool) {
 	return needsController
 }
 
-// failWaitsOnExpiry answers the clients that wait for a leadership which has lapsed, so that they
-// look for the new leader. As after any change of leader, their records may still be committed.
+// failWaitsOnExpiry fails the client requests that are waiting on an expired leadership, so that
+// the clients look for the new leader. As after any change of leader, their records may still be
+// committed.
 func (p *Partition) failWaitsOnExpiry(r *role) {
 	var ended commitList
 	p.mu.Lock()

@@ -11,8 +11,9 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Lease tells the leaders on this broker whether the process was paused, and when the controller
-// last confirmed their leaderships. *cluster.Lease implements it. Its methods do not block.
+// Lease reports to the leaders on this broker whether the process was paused, and when the
+// controller last confirmed their leaderships. *cluster.Lease implements it. Its methods do not
+// block.
 type Lease interface {
 	// Resumed, Confirmed and LastControllerContact return the fields of replication.LeaseState.
 	Resumed() time.Time
@@ -27,18 +28,20 @@ type Lease interface {
 // on it. A confirmation is valid for at least four times as long.
 const renewInterval = 500 * time.Millisecond
 
-// confirmLookahead is how far a check of a leadership looks ahead. The last fetch of a healthy follower
-// confirms it for longer than that.
+// confirmLookahead is how far into the future a leadership check is valid. The last fetch of a
+// healthy follower confirms the leadership for longer than that.
 const confirmLookahead = time.Second
 
-// leadershipConfirmer holds requests back while this broker is not sure that it still leads a
-// partition. A leader that was paused or cut off may have been replaced without knowing it. It
-// would then report a stale log end to consumers, or append records that are truncated later.
+// leadershipConfirmer delays requests while this broker is not sure that it still leads a
+// partition. A leader that was paused or cut off from the network may have been replaced without
+// knowing it. It would then report a stale log end to consumers, or append records that are
+// truncated later.
 //
 // Recent fetches of the followers confirm a leadership, and so does the controller; see
-// replication.Leader.CheckLeadership. Without a confirmation a request waits, because the cause is usually a
-// short stall, and a refusal would cost the client a metadata refresh and could reorder its
-// records. Requests are refused only once the leadership has expired (replication.LeadershipStatus.Expired).
+// replication.Leader.CheckLeadership. Without a confirmation a request waits, because the cause is
+// usually a short stall, and a rejection would cost the client a metadata refresh and could reorder
+// its records. Requests are rejected only once the leadership has expired
+// (replication.LeadershipStatus.Expired).
 //
 // A request waits in its handler, so the later requests of its connection stay behind it and keep
 // their order. It polls, because waits are rare and a confirmation has several sources.
@@ -98,8 +101,8 @@ func (c *leadershipConfirmer) check(p *Partition, r *role) (replication.Leadersh
 	return s, nil
 }
 
-// confirmationClock returns the time for stillConfirmed, in nanoseconds. After a pause of the
-// process it returns a time at which every confirmation has ended.
+// confirmationClock returns the current time for stillConfirmed, in nanoseconds. After a pause of
+// the process it returns a time at which every confirmation has expired.
 func (e *env) confirmationClock() int64 {
 	if e.unconfirmedAfterPause() {
 		return math.MaxInt64
@@ -131,8 +134,8 @@ func (c *leadershipConfirmer) awaitAppend(p *Partition, r *role, deadline time.T
 	return c.await(p, r, replication.LeadershipStatus.AllowsAppends, func() bool { return p.env.mono().Before(deadline) })
 }
 
-// await polls the leadership's status until the function enough returns true for it. It gives up
-// with an error when the leadership ends or expires, or when mayWait returns false.
+// await polls the leadership's status until the function enough returns true for it. It returns an
+// error when the leadership ends or expires, or when mayWait returns false.
 func (c *leadershipConfirmer) await(p *Partition, r *role, enough func(replication.LeadershipStatus) bool, mayWait func() bool,
 ) error {
 	s, err := c.check(p, r)
@@ -170,8 +173,8 @@ func poll(pending func() bool) {
 	}
 }
 
-// leadershipExpired reports whether this broker leads p but has lacked a confirmation for so long
-// that it refuses requests. It usually takes no lock.
+// leadershipExpired reports whether this broker leads p, but has had no confirmation for so long
+// that it rejects requests. It usually takes no lock.
 func (c *leadershipConfirmer) leadershipExpired(p *Partition) bool {
 	if !p.maybeUnconfirmed.Load() {
 		return false
@@ -187,8 +190,8 @@ func (s *Set) LeadershipExpired(topic uuid.UUID, index int32) bool {
 	return err == nil && s.env.confirmer.leadershipExpired(p)
 }
 
-// ExpiredLeaderships counts the partitions that this broker leads according to its image, although it
-// has probably been replaced. See LeadershipExpired.
+// ExpiredLeaderships counts the partitions that this broker leads according to its image, although
+// it has probably been replaced. See LeadershipExpired.
 func (s *Set) ExpiredLeaderships() (n int) {
 	for p := range s.partitions {
 		n += oneIf(s.env.confirmer.leadershipExpired(p))
@@ -196,8 +199,8 @@ func (s *Set) ExpiredLeaderships() (n int) {
 	return n
 }
 
-// Isolated reports whether this broker has been out of touch with any controller for so long that
-// its image may be out of date.
+// Isolated reports whether this broker has had no contact with any controller for so long that its
+// image may be out of date.
 func (s *Set) Isolated() bool { return s.env.isolated() }
 
 func (e *env) isolated() bool {
@@ -208,8 +211,9 @@ func (e *env) isolated() bool {
 	return x.LastControllerContact.Before(since) && x.Resumed.Before(since)
 }
 
-// IsolatedWithoutLeadership reports whether this broker is isolated and has no confirmed leadership. One that is
-// only isolated may be in a cluster that has lost its quorum, where its clients are well served.
+// IsolatedWithoutLeadership reports whether this broker is isolated and has no confirmed
+// leadership. A broker that is only isolated may be in a cluster that has lost its quorum, and can
+// then still serve its clients.
 func (s *Set) IsolatedWithoutLeadership() bool { return !s.serves.Load() && s.Isolated() }
 
 // mayHaveCutOffFollowers is a cheap test that is true whenever Partition.isCutOffFromLeader can be.
@@ -217,8 +221,9 @@ func (e *env) mayHaveCutOffFollowers() bool {
 	return e.confirmer.lease != nil && (!e.impaired().AllHealthy() || e.isolated())
 }
 
-// isCutOffFromLeader reports whether a follower has lost its leader to a cut or an impairment. It must not
-// tell a consumer that there is nothing new: the client would stay with it for minutes.
+// isCutOffFromLeader reports whether a follower cannot reach its leader because of a network
+// partition or an impairment. Such a follower must not respond to a consumer that there are no new
+// records, because the consumer would stay with it for minutes.
 func (p *Partition) isCutOffFromLeader() bool {
 	return p.env.mayHaveCutOffFollowers() && !p.env.following(p)
 }

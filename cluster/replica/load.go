@@ -9,13 +9,13 @@ import (
 )
 
 // backlogBytes is the size from which a partition's fetch outside the ISR counts as catching up. A
-// follower that is kept out of the ISR, but keeps up, gets less at a time.
+// follower that is kept out of the ISR, but keeps up, fetches less at a time.
 const backlogBytes = 256 << 10
 
-// replicationLoad counts the bytes that no topic's counter has.
+// replicationLoad counts the replication bytes that the per-topic counters do not cover.
 type replicationLoad struct{ fetched, backlog, ownBacklog atomic.Int64 }
 
-// countBacklog notes that n bytes have gone to a follower, which may be this broker.
+// countBacklog records that n bytes were transferred to a follower, which may be this broker.
 func (p *Partition) countBacklog(follower metadata.BrokerID, n int) {
 	if n >= backlogBytes && !slices.Contains(p.role.Load().meta.ISR, follower) {
 		p.env.load.backlog.Add(int64(n))
@@ -25,10 +25,12 @@ func (p *Partition) countBacklog(follower metadata.BrokerID, n int) {
 	}
 }
 
-// CatchUpBytes returns the bytes with which this broker's own replicas have caught up.
+// CatchUpBytes returns the number of bytes that this broker's own replicas have fetched to catch
+// up.
 func CatchUpBytes(s *Set) int64 { return s.env.load.ownBacklog.Load() }
 
-// BytesHandled returns the bytes that this broker has handled. The sums fall when a topic is deleted.
+// BytesHandled returns the number of bytes that this broker has written and transferred. The totals
+// decrease when a topic is deleted.
 func BytesHandled(s *Set) impairment.Load {
 	l := impairment.Load{Written: s.env.load.fetched.Load(), Backlog: s.env.load.backlog.Load()}
 	for t := range s.byID.all() {

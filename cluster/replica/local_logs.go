@@ -20,15 +20,15 @@ type LocalLog struct {
 	Meta *metadata.Partition
 }
 
-// LocalLogs iterates over the logs that this cluster's producers write to, which leaves out copies.
-// It works from Recover on.
+// LocalLogs iterates over the logs that this cluster's producers write to, which excludes those
+// that a mirror or a restore is ingesting. It can be called as soon as Recover has returned.
 func (s *Set) LocalLogs(im *metadata.Image) iter.Seq[LocalLog] {
 	return func(yield func(LocalLog) bool) {
 		s.AllLogs(im)(func(l LocalLog) bool { return l.Meta.Ingest.SourceOwnsLog() || yield(l) })
 	}
 }
 
-// AllLogs is like LocalLogs, but includes the copies.
+// AllLogs is like LocalLogs, but includes the ingesting logs.
 func (s *Set) AllLogs(im *metadata.Image) iter.Seq[LocalLog] {
 	return func(yield func(LocalLog) bool) {
 		for t := range im.Topics() {
@@ -46,7 +46,8 @@ func (s *Set) AllLogs(im *metadata.Image) iter.Seq[LocalLog] {
 	}
 }
 
-// Scan is like the function Scan, but reads only from the disk, and also above the high watermark.
+// Scan is like ScanCommitted, but reads only from the local disk, and also above the high
+// watermark.
 func (l LocalLog) Scan(ctx context.Context, from, end int64, f func(batch.Batch) error) error {
 	var buf []byte
 	for from < end && ctx.Err() == nil {
@@ -68,7 +69,8 @@ func (l LocalLog) Scan(ctx context.Context, from, end int64, f func(batch.Batch)
 	return ctx.Err()
 }
 
-// ReportAbortedTxnLoss stores the loss of a transaction that is aborted although it may have been committed.
+// ReportAbortedTxnLoss stores a data loss report for a transaction that is aborted although it may
+// have been committed.
 func (s *Set) ReportAbortedTxnLoss(l LocalLog, r incomplete.Range, why string) error {
 	return s.dirs.ReportLoss(l.Log, incomplete.Loss{Range: r, Reason: why}, "")
 }

@@ -10,25 +10,28 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// This file carries out what package replication decides about replicas whose log starts differ.
+// This file executes the decisions of package replication about replicas whose log start offsets
+// differ.
 
-// appliesRetention reports whether this replica decides what has expired. A leader without a
-// controller may have missed a longer retention, so it waits until it would have to refuse writes.
+// appliesRetention reports whether this replica decides which records have expired. A leader that
+// has no contact with a controller may have missed a change to a longer retention, so it waits
+// until its disk is so full that it would have to reject writes.
 func (p *Partition) appliesRetention() bool {
 	return p.Confirmed() && (!p.env.isolated() || p.logStartState().DiskRunningOut())
 }
 
 func (p *Partition) logStartState() commitlog.LogStartState { return commitlog.StartState(p.log) }
 
-// isRetentionUnknown reports whether the log lacks the agreed retention. It gets new settings a moment
-// after its topic does.
+// isRetentionUnknown reports whether the log does not have the cluster's agreed retention settings
+// yet. A log gets new settings a moment after its topic does.
 func (p *Partition) isRetentionUnknown() bool {
 	s, c := p.Settings(), p.log.Config()
 	return s.retentionUnknown || c.RetentionAge < 0 && s.Log.RetentionAge > 0 ||
 		c.RetentionBytes < 0 && s.Log.RetentionBytes > 0
 }
 
-// cachedStartCheck is a verdict with what it depends on, so that not every fetch reads the log for it.
+// cachedStartCheck is a decision about a follower's log start offset, with the inputs that it
+// depends on, so that not every fetch has to read the log.
 type cachedStartCheck struct {
 	replication.LogStartDecision
 	key startCheckKey
@@ -41,7 +44,8 @@ type startCheckKey struct {
 	empty         bool
 }
 
-// checkLogStart returns the leader's verdict on the log start in a fetch. Call it without the lock.
+// checkLogStart returns the leader's decision about the log start offset in a fetch. Call it
+// without the lock.
 func (c *cursor) checkLogStart(r *role, q fetchPosition) replication.LogStartDecision {
 	p := c.p
 	if max(q.logStart, q.agreedStart) <= p.log.Start() {
@@ -58,16 +62,16 @@ func (c *cursor) checkLogStart(r *role, q fetchPosition) replication.LogStartDec
 	return c.startCheck.LogStartDecision
 }
 
-// adoptStart raises a leader's log start to Leader.AdoptedStart. The leader's next event repeats
-// that after an error.
+// adoptStart raises a leader's log start offset to Leader.AdoptedStart. After an error, the
+// leader's next event tries again.
 func (p *Partition) adoptStart(start int64) {
 	if start > p.log.Start() && p.raiseLogStart(start) == nil {
 		p.advanceWatermark(-1, 0, nil) // notify the followers
 	}
 }
 
-// retryFetch backs off, and has the leader forget the partition. Otherwise the next fetch of an idle
-// partition would get no response.
+// retryFetch backs off, and makes the leader drop the partition from the session. Otherwise the
+// next fetch of an idle partition would get no response.
 func (f *fetcher) retryFetch(d *followedPartition) {
 	f.mu.Lock()
 	if !d.gone {
@@ -85,8 +89,8 @@ func (a *fetchers) queueTakeOver(d *followedPartition) {
 	timeutil.Wake(a.set.failureWake)
 }
 
-// takeOverLeaderships replaces leaders that lack old records. After a failure, the leader's next
-// response queues the partition again.
+// takeOverLeaderships replaces leaders that are missing old records. After a failure, the leader's
+// next response queues the partition again.
 func (s *Set) takeOverLeaderships(ctx context.Context) {
 	s.fetchers.mu.Lock()
 	epochs := s.fetchers.mu.toLead

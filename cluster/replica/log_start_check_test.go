@@ -28,7 +28,7 @@ func tenRecords(t *testing.T, configs map[string]string, replicas ...metadata.Br
 	return s, p
 }
 
-// silentController is the Lease of a broker that has never heard of a controller.
+// silentController is the Lease of a broker that has never had contact with a controller.
 type silentController struct{}
 
 func (silentController) Resumed() time.Time               { return time.Time{} }

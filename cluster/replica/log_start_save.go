@@ -13,14 +13,14 @@ import (
 )
 
 // DeleteRecords is how people erase data, so its response must stay true after a crash. A log's
-// start offset moves in memory at once. But the leader counts it towards the low watermark, and a
-// follower reports it to the leader, only once it is saved on disk.
+// start offset advances in memory immediately. But the leader counts it towards the low watermark,
+// and a follower reports it to the leader, only once it is saved on disk.
 //
 // One background goroutine saves the start offsets of all logs, and then completes the waiting
-// requests or makes the follower report its new log start. A fetcher does not save them itself,
-// because it serves other partitions too and must not wait for one partition's disk.
+// requests or makes the follower report its new log start offset. A fetcher does not save them
+// itself, because it serves other partitions too and must not wait for one partition's disk.
 
-// saveRetryDelay is the pause after a start offset could not be saved.
+// saveRetryDelay is the delay after a start offset could not be saved.
 const saveRetryDelay = 500 * time.Millisecond
 
 // logStartSaver holds the partitions whose log start is ahead of the saved one.
@@ -57,9 +57,9 @@ func (p *Partition) durableLogStart() int64 {
 	return min(start, saved)
 }
 
-// isStartSaved reports whether this broker leads, and the log start would survive a crash on all
-// in-sync replicas. If the leader has yet to save it or to tell the followers, as after retention
-// has raised it, that is set in motion.
+// isStartSaved reports whether this broker leads, and the log start offset would survive a crash on
+// all in-sync replicas. If the leader has yet to save the offset or to send it to the followers,
+// for example after retention has raised it, the call triggers that.
 func (p *Partition) isStartSaved() bool {
 	p.advanceWatermark(-1, 0, nil)
 	p.mu.Lock()

@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/cluster/replication"
 )
 
-// minStartWait is the least time that a partition with a single replica gets to save its log start,
-// whatever the request's timeout.
+// minStartWait is the minimum time that a partition with a single replica gets to save its log
+// start offset, whatever the request's timeout.
 const minStartWait = 10 * time.Second
 
 // deleteRecordsWait is a DeleteRecords that waits until the logs of all live replicas durably begin

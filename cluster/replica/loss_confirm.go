@@ -14,17 +14,18 @@ import (
 )
 
 // The winner of an unclean election reports that the partition may have lost records. Only the
-// replicas that were last in the ISR or the ELR can know, so the report names them as witnesses.
-// When one is back in sync, the reporting broker asks where its log had ended. If it was whole,
-// and the partition has all of it, nothing was lost, and the report ends.
+// replicas that were last in the ISR or the ELR can determine whether it has, so the report lists
+// these former members. When one of them is back in sync, the reporting broker asks it where its
+// log had ended. If that log was complete, and the partition has all of it, nothing was lost, and
+// the report is dismissed.
 //
-// A witness remembers that end only in memory. After a second restart its log is a copy of the new
-// leader's and proves nothing, so the report then stays.
+// A former member remembers that end only in memory. After a second restart its log is just a
+// replica of the new leader's and is no evidence, so the report then stays.
 
 // lossConfirmation is a Set's state for both sides of that exchange.
 type lossConfirmation struct {
 	ask  func(context.Context, metadata.BrokerID, FormerEndRequest) (replication.EpochEnd, error)
-	runs []uuid.UUID   // storage.RunHistory.StartupIDs, from before this run was registered
+	runs []uuid.UUID   // storage.RunHistory.KnownRuns, from before this run was registered
 	more chan struct{} // an image was applied
 }
 
@@ -33,17 +34,17 @@ type FormerEndRequest struct {
 	TopicID     uuid.UUID
 	Partition   int32
 	Elected     metadata.LeaderEpoch // the epoch that the election began
-	Incarnation string               // under which the replica's broker was registered then
+	Incarnation string               // the incarnation of the replica's broker at that time
 }
 
-// formerEnd is the end of a whole log when it was first found outside the ISR and the ELR.
+// formerEnd is the end of a complete log when it was first found outside the ISR and the ELR.
 type formerEnd struct {
 	replication.EpochEnd
-	knownLossEpoch metadata.LeaderEpoch // it has followed the winners of elections up to this epoch
+	knownLossEpoch metadata.LeaderEpoch // the log has followed the winners of unclean elections up to this epoch
 }
 
-// formerMembersOf returns the witnesses for the election that has turned before into after. There are
-// none if this broker has missed a state in between.
+// formerMembersOf returns the former ISR and ELR members for the election that has turned the state
+// before into after. There are none if this broker has missed a state in between.
 func (s *Set) formerMembersOf(p *Partition, before, after *metadata.Partition) *storage.FormerISR {
 	if before.Leader != metadata.NoBroker || before.Unverified || before.LeaderEpoch+1 != after.LeaderEpoch ||
 		after.Ingest.SourceOwnsLog() {
@@ -58,7 +59,8 @@ func (s *Set) formerMembersOf(p *Partition, before, after *metadata.Partition) *
 	return w
 }
 
-// noteFormerEnd is called before a replica takes the role that m gives it.
+// noteFormerEnd records the end of the log if m makes the replica ineligible. It is called before
+// the replica takes its role from m.
 func (p *Partition) noteFormerEnd(old *role, m *metadata.Partition) {
 	opened := old.meta.LeaderEpoch < 0
 	if old.err != nil || isInISROrELR(m, p.env.self) || !opened && !isInISROrELR(&old.meta, p.env.self) {
@@ -73,7 +75,7 @@ func (p *Partition) noteFormerEnd(old *role, m *metadata.Partition) {
 	p.formerEnd.Store(end)
 }
 
-// FormerLogEnd answers a FormerEndRequest. Errors: ErrUndetermined, and those of ByID.
+// FormerLogEnd handles a FormerEndRequest. Errors: ErrUndetermined, and those of ByID.
 func (s *Set) FormerLogEnd(q FormerEndRequest) (replication.EpochEnd, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {
@@ -87,8 +89,9 @@ func (s *Set) FormerLogEnd(q FormerEndRequest) (replication.EpochEnd, error) {
 	return end.EpochEnd, nil
 }
 
-// awaitsFormerMember reports whether this leader has reported that records may be lost from its log end
-// on, and the given broker is a witness. A hand-over to that broker needs no second report.
+// awaitsFormerMember reports whether this leader has reported that records may be lost from its log
+// end on, and the report lists the given broker as a former member. A leadership transfer to that
+// broker needs no second report.
 func (s *Set) awaitsFormerMember(p *Partition, id metadata.BrokerID) bool {
 	return slices.ContainsFunc(s.dirs.LossReports(), func(l storage.LossReport) bool {
 		return l.FormerISR != nil && l.Partition == p.index && l.FormerISR.Incarnations[int32(id)] != "" &&
@@ -96,7 +99,8 @@ func (s *Set) awaitsFormerMember(p *Partition, id metadata.BrokerID) bool {
 	})
 }
 
-// dismissFalseLossReports asks the witnesses that are back in sync, until ctx ends.
+// dismissFalseLossReports queries the former members that are back in sync, and dismisses the data
+// loss reports that they disprove, until ctx ends.
 func (s *Set) dismissFalseLossReports(ctx context.Context) {
 	heard := map[FormerEndRequest]bool{}
 	for {
@@ -125,11 +129,12 @@ func (s *Set) dismissFalseLossReports(ctx context.Context) {
 			s.logger.Debug("reports of lost records are checked again", "err", err)
 			timeutil.Wake(s.lossConfirm.more)
 		}
-		timeutil.Sleep(ctx.Done(), time.Second/4) // images can come by the thousand
+		timeutil.Sleep(ctx.Done(), time.Second/4) // images can arrive by the thousand
 	}
 }
 
-// isFalseLossReport asks a loss's witnesses, and adds those to heard that leave the loss standing.
+// isFalseLossReport asks the former members in a data loss report whether anything was lost. It
+// adds the requests whose responses do not disprove the loss to heard.
 func (s *Set) isFalseLossReport(ctx context.Context, l storage.LossReport, heard map[FormerEndRequest]bool) (bool, error) {
 	p, _ := s.Get(l.Topic, l.Partition) // nil if the replica has gone
 	if p == nil || l.FormerISR == nil || l.FormerISR.TopicID != p.TopicID().String() {
@@ -158,8 +163,8 @@ func (s *Set) isFalseLossReport(ctx context.Context, l storage.LossReport, heard
 	return false, nil
 }
 
-// hasRecordsUpTo reports whether the log has, or once had, all of a log with the given end. This
-// log ended at elected when it was elected.
+// hasRecordsUpTo reports whether the log has, or once had, all records of a log that ends at last.
+// The parameter elected is this log's end offset at its election.
 func (p *Partition) hasRecordsUpTo(last replication.EpochEnd, elected int64) bool {
 	mine := p.endOf(last.Epoch)
 	if mine.Epoch < 0 { // one of the logs is empty, or retention has deleted that epoch

@@ -16,8 +16,9 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// This file carries out what packages mark and partition decide about lost records. Each step makes
-// the records and the loss durable before it removes their evidence.
+// This file executes the decisions of packages storage/incomplete and replication about lost records.
+// Each step makes the records and the data loss report durable before it removes the evidence of
+// the loss.
 
 // LogEnd describes a replica's log for an election. It returns false if the log has no role yet,
 // because its epochs are checked only then.
@@ -39,7 +40,7 @@ func (s *Set) LogEnd(topic uuid.UUID, index int32) (controller.LogEnd, bool) {
 	}, true
 }
 
-// MarkBehind gives incomplete.ElectedOutOfSync to a replica that is about to be elected.
+// MarkBehind adds the cause incomplete.ElectedOutOfSync to the mark of a replica that is about to be elected.
 func (s *Set) MarkBehind(topic uuid.UUID, index int32) error {
 	p, err := s.ByID(topic, index)
 	if err != nil {
@@ -51,8 +52,8 @@ func (s *Set) MarkBehind(topic uuid.UUID, index int32) error {
 	return p.log.ChangeMark(incomplete.Mark{Causes: incomplete.ElectedOutOfSync}.Merge)
 }
 
-// resolveMark stores what replication.View.ResolveMark decides. If a loss cannot be stored, the
-// partition goes offline, because followers would drop the last copies.
+// resolveMark stores the result of replication.View.ResolveMark. If a data loss report cannot be
+// stored, the partition goes offline, because followers would otherwise drop the last copies.
 func (s *Set) resolveMark(p *Partition, m *metadata.Partition) {
 	if r := p.role.Load(); r.err != nil || p.log.Mark().Causes == 0 || m.LeaderEpoch < r.meta.LeaderEpoch ||
 		p.awaitsArchive.Load() != nil {
@@ -67,7 +68,7 @@ func (s *Set) resolveMark(p *Partition, m *metadata.Partition) {
 	var err error
 	for _, l := range losses {
 		var note storage.LossDetails
-		if l.From != incomplete.UnknownOffset && l.To == incomplete.UnknownOffset { // no witness can speak for holes
+		if l.From != incomplete.UnknownOffset && l.To == incomplete.UnknownOffset { // former ISR members cannot disprove holes
 			note.FormerISR = s.formerMembersOf(p, &p.role.Load().meta, m)
 		}
 		err = errors.Join(err, s.reportLossWithNote(p, l, note))
@@ -76,12 +77,12 @@ func (s *Set) resolveMark(p *Partition, m *metadata.Partition) {
 		err = p.log.ChangeMark(func(incomplete.Mark) incomplete.Mark { return next })
 	}
 	switch {
-	case len(losses) == 0: // a mark that stays only costs the next start its proof
+	case len(losses) == 0: // if the mark stays, the log only counts as incomplete at the next startup
 	case err != nil:
 		s.logger.Error("replica is offline on this broker", "topic", p.Topic(), "partition", p.index, "err", err)
 		p.reopenable.Store(true)
 		p.fail(p.offlineError(fmt.Errorf("cannot write the data loss report: %w", err)))
-	case before.Causes&incomplete.ElectedOutOfSync == 0 && s.countLoss != nil: // the election has counted those
+	case before.Causes&incomplete.ElectedOutOfSync == 0 && s.countLoss != nil: // otherwise the election has counted the loss
 		s.countLoss()
 	}
 }
@@ -96,8 +97,8 @@ func (s *Set) reportLossWithNote(p *Partition, l incomplete.Loss, note storage.L
 	return errors.Join(s.keepStrays(p), s.dirs.ReportLossWithDetails(p.log, l, note))
 }
 
-// keepStrays leaves it to a person to free what this broker has set aside of a partition. A topic
-// that allows unclean elections has accepted such losses, so its strays expire.
+// keepStrays keeps this broker's stray logs of a partition until an operator deletes them. A topic
+// that allows unclean elections has accepted such losses, so its stray logs expire.
 func (s *Set) keepStrays(p *Partition) error {
 	return s.keepStraysOf(p.TopicID(), p.index, p.Settings())
 }
@@ -114,7 +115,7 @@ func (s *Set) inheritLossPoint(p *Partition, b incomplete.LossPoint) error {
 	if b.Epoch <= p.log.Mark().LossPoint.Epoch {
 		return nil
 	}
-	if b.Epoch != p.formerLossEpoch { // the log that was set aside for this one may have what was lost
+	if b.Epoch != p.formerLossEpoch { // the old log that this one replaces may have the lost records
 		if err := s.keepStrays(p); err != nil {
 			return err
 		}
@@ -122,7 +123,8 @@ func (s *Set) inheritLossPoint(p *Partition, b incomplete.LossPoint) error {
 	return p.log.ChangeMark(incomplete.Mark{LossPoint: b}.Merge)
 }
 
-// queueQuarantine leaves the copy to runQuarantines, so that the fetcher goes on with its other partitions.
+// queueQuarantine leaves the copying to runQuarantines, so that the fetcher can continue with its
+// other partitions.
 func (a *fetchers) queueQuarantine(d *followedPartition, k replication.QuarantineRange) {
 	d.p.quarantinePending.Store(true)
 	a.mu.Lock()
@@ -131,7 +133,8 @@ func (a *fetchers) queueQuarantine(d *followedPartition, k replication.Quarantin
 	timeutil.Wake(a.quarantineWake)
 }
 
-// runQuarantines copies the records aside that followers are about to drop, until ctx ends.
+// runQuarantines copies the records that followers are about to drop into stray logs, until ctx
+// ends.
 func (a *fetchers) runQuarantines(ctx context.Context) {
 	for {
 		select {
@@ -155,7 +158,7 @@ func (a *fetchers) runQuarantines(ctx context.Context) {
 func (a *fetchers) quarantineTail(ctx context.Context, d *followedPartition, k replication.QuarantineRange) error {
 	p, machine := d.p, d.snapshot()
 	if !machine.NeedsQuarantine(k) || !p.isFollowerIn(machine.Epoch) || p.log.End() != k.To {
-		return nil // it was asked for twice
+		return nil // a duplicate request
 	}
 	path, err := a.set.dirs.QuarantineTail(ctx, p.log, k.From)
 	if err != nil {
@@ -175,15 +178,15 @@ func (a *fetchers) quarantineTail(ctx context.Context, d *followedPartition, k r
 	return nil
 }
 
-// HasUndismissedHoles reports whether a repair has given up records of the partition within r, and
-// this broker still reports a loss of the partition. The partition's log must be open.
+// HasUndismissedHoles reports whether a repair has discarded records of the partition within r, and
+// this broker still has a data loss report for the partition. The partition's log must be open.
 func (s *Set) HasUndismissedHoles(p *Partition, r incomplete.Range) bool {
 	holes := p.log.Mark().AllHoles()
 	return max(holes.From, r.From) < min(holes.To, r.To) && slices.ContainsFunc(s.dirs.LossReports(),
 		func(l storage.LossReport) bool { return l.Topic == p.Topic() && l.Partition == p.index })
 }
 
-// Holes spans the offsets that repairs have given up; see commitlog.HoleRange.
+// Holes returns a range that covers all offsets that repairs have discarded; see commitlog.HoleRange.
 func (c Ingester) Holes() incomplete.Range { return commitlog.HoleRange(c.p.log) }
 
 // IsCorrupt reports whether the log has records that are known to be unreadable.

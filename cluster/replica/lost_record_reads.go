@@ -7,11 +7,12 @@ import (
 	"github.com/karstlog/karst/internal/util/taskhealth"
 )
 
-// Records that are lost or damaged are a fact of the past, which must not hold up a rolling restart.
-// They make the cluster unhealthy only while a consumer keeps asking for them. That ends at once
-// when the records are served again or deleted, and otherwise soon after the consumer has moved on.
+// Lost or corrupt records are the result of a past event, and must not block a rolling restart.
+// They make the cluster unhealthy only while a consumer keeps asking for them. That state ends
+// immediately when the records are served again or deleted, and otherwise soon after the consumer
+// has moved on.
 
-// stuckExpiry is longer than the 5 s for which clients pause at most after a failed fetch.
+// stuckExpiry is longer than the 5 s that clients back off at most after a failed fetch.
 const stuckExpiry = 10 * time.Second
 
 // stuckReaders is the taskhealth.Owner of a partition's reads of lost records.
@@ -19,8 +20,8 @@ type stuckReaders struct{ p *Partition }
 
 func (s stuckReaders) Ended() bool { return s.p.IsRemoved() || s.p.log.Start() > s.p.stuckAt.Load() }
 
-// reportLostRead records that a read at an offset has met lost records. With a nil error, the
-// offset is readable again.
+// reportLostRead records that a read at an offset has encountered lost records. With a nil error,
+// it records that the offset is readable again.
 func (p *Partition) reportLostRead(offset int64, err error) {
 	if err != nil {
 		p.stuckAt.Store(offset)

@@ -268,9 +268,10 @@ func (r *role) name() string {
 	return "follower"
 }
 
-// stuckTxnPartitions finds the partitions whose last stable offset stands still behind an open
-// transaction. They keep their series in a cluster with more than maxPartitionsWithSeries partitions, because
-// the alert for stuck transactions reads them. Ordinary transactions end too soon to get any.
+// stuckTxnPartitions finds the partitions whose last stable offset is stalled behind an open
+// transaction. They keep their metric series in a cluster with more than maxPartitionsWithSeries
+// partitions, because the alert for stuck transactions reads them. Ordinary transactions end too
+// soon to get a series.
 type stuckTxnPartitions struct {
 	mu   sync.Mutex
 	seen map[partitionOffset]time.Time // when a scrape first saw it
@@ -281,8 +282,8 @@ type partitionOffset struct {
 	offset int64
 }
 
-// longest takes the last stable offsets that are held back now. It returns those that have stood
-// for a minute, at most the maxPartitionsWithSeries oldest.
+// longest is given the last stable offsets that are currently held back. It returns those that have
+// not changed for a minute, limited to the maxPartitionsWithSeries oldest.
 func (h *stuckTxnPartitions) longest(held []partitionOffset, now time.Time) []partitionOffset {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -292,7 +293,7 @@ func (h *stuckTxnPartitions) longest(held []partitionOffset, now time.Time) []pa
 	}
 	h.seen = seen
 	held = slices.DeleteFunc(held, func(x partitionOffset) bool { return now.Sub(seen[x]) < time.Minute })
-	slices.SortFunc(held, func(a, b partitionOffset) int { // ties must fall alike in each scrape
+	slices.SortFunc(held, func(a, b partitionOffset) int { // break ties the same way in each scrape
 		return cmp.Or(seen[a].Compare(seen[b]), a.p.topicPartition().Compare(b.p.topicPartition()))
 	})
 	return held[:min(len(held), maxPartitionsWithSeries)]

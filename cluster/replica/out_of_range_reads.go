@@ -7,11 +7,13 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// A consumer that asks for a deleted offset goes on at the log start, or later. It commits that jump
-// only once it has worked off what it had fetched before, and may have made further jumps by then.
-// So a partition remembers each refused read, from its offset to the log start of that time.
+// A consumer that asks for a deleted offset gets OFFSET_OUT_OF_RANGE, and continues at the log
+// start offset or later. It commits that jump only once it has processed what it had fetched
+// before, and may have made further jumps by then. A partition therefore remembers each
+// out-of-range read, as the range from its offset to the log start offset at that time.
 
-// maxOutOfRangeReads bounds that memory. Those with the lowest offsets go first.
+// maxOutOfRangeReads bounds the number of remembered reads. Those with the lowest offsets are
+// dropped first.
 const maxOutOfRangeReads = 256
 
 // outOfRangeReads is sorted, and never changes once it is stored.
@@ -46,9 +48,9 @@ func OutOfRangeBelow(p *Partition) int64 {
 	return 0
 }
 
-// CountSkippedOffsets counts the offsets that a consumer has had to jump over on its way from one offset
-// to another. A jump that begins or ends outside them was another consumer's, and one over a single
-// offset has usually passed a transaction marker.
+// CountSkippedOffsets counts the deleted offsets that a consumer had to skip between the offsets
+// from and to. It ignores a jump that begins or ends outside that range, which was another
+// consumer's, and a jump over a single offset, which was usually a transaction marker.
 func CountSkippedOffsets(p *Partition, from, to int64) (offsets int64) {
 	counted := from
 	for _, r := range p.outOfRangeReads() {

@@ -1,75 +1,92 @@
-// Package replica runs this broker's partitions. Each has a log, a role from the metadata image, a high watermark, and requests
-// that wait for it.
+// Package replica runs the partition replicas of one broker. A Set applies each metadata image to
+// them. Each replica is a Partition, with a log, a role (leader or follower), a high watermark, and
+// the requests that wait for it.
 //
-// Package replication makes the decisions. A leader serves records through one FollowerSession per follower, and a follower copies
-// them through one fetcher per leading broker. One session carries all those partitions, and idle ones cost nothing.
+// Package replication makes the decisions, and this package executes them. A leader serves records
+// through one FollowerSession per follower, and a follower fetches them through one fetcher per
+// leading broker. One session carries all partitions between two brokers, and idle partitions cost
+// nothing.
 //
-// Lock order: Set, Partition, then FollowerSession, fetcher or commitlog.Log, which take no other lock.
+// Lock order: Set, Partition, then FollowerSession, fetcher or commitlog.Log, which take no other
+// lock.
 //
 // # Replication
 //
-// Fetches between brokers have tagged fields of Karst's own:
+// Fetches between brokers have Karst-specific tagged fields:
 //
 //   - 10000 is the follower's synced offset, which karst.durability=fsync needs.
-//   - 10001 is the follower's high watermark, which shows a leader that it lacks committed records.
-//   - 10002 says how far the leader has removed tombstones and markers. A follower that has missed
-//     one must copy the log again.
-//   - 10003 asks followers for a sync. A dead letter must outlive its leader and a power cut, and
-//     so must the offsets of a transaction with an fsync partition.
-//   - 10004 says that the leader may lack committed records, so that followers keep theirs aside.
-//   - 10007 is the agreed log start of either side, and tells a follower that it lacks old records.
+//   - 10001 is the follower's high watermark, which shows a leader that it is missing committed
+//     records.
+//   - 10002 reports how far the leader has removed tombstones and markers. A follower that has
+//     missed one must rebuild its log.
+//   - 10003 asks followers for a sync. A dead-letter record must survive the failure of its leader
+//     and a power loss, and so must the offsets of a transaction with an fsync partition.
+//   - 10004 indicates that the leader may be missing committed records, so that followers
+//     quarantine theirs.
+//   - 10005 and 10006 let the leader send records ahead of the follower's acknowledgements; see
+//     replication.Pipeline and replication.Sender.
+//   - 10007 is the agreed log start offset of either side, and notifies a follower that it is
+//     missing old records.
+//   - 10008 is the offset below which the leader has dropped the state of idle producers, so that
+//     the follower drops it too.
+//   - 10009 indicates that the leader has all records that the follower must truncate, so that
+//     nothing is lost.
 //
 // A broker applies its new leaderships first, and holds a follower's fetch until it knows that
-// leader epoch. Thousands of refused fetches would slow down the broker that they wait for.
+// leader epoch. Thousands of rejected fetches would slow down the broker that they are waiting for.
 //
 // # Leaders and their archive
 //
-// The leader of a tiered or backed-up partition serves nobody until its log has the end and the
-// last epoch of the archive, or starts above that end. One empty replica could otherwise erase
-// years of records. After a clean election the log has them, and the check reads neither the object
-// store nor a segment. Turning tiering and backup off ends the wait. A leader that lacks archived
-// records does this:
+// The leader of a tiered or backed-up partition serves no requests until its log has the end offset
+// and the last epoch of the archive, or starts above that end. One empty replica could otherwise
+// erase years of records. After a clean election the log has them, and the check reads neither the
+// object store nor a segment. Turning tiering and backup off ends the wait. A leader that is
+// missing archived records catches up as follows:
 //
-//   - If the topic is tiered, it drops its log, and continues at the end of the archive with the
+//   - If the topic is tiered, it discards its log, and continues at the end of the archive with the
 //     catalog's epochs and producers.
-//   - If the topic is backed up, it truncates to the divergence, at most to its high watermark, and
-//     copies the rest from the object store. It first reads what is to replace committed records.
-//   - If the topic is backed up and compacted, it drops its log and copies the whole archive,
-//     because either side may have lost what the other needs.
+//   - If the topic is backed up, it truncates to the point of divergence, or to its high watermark
+//     if that is lower, and downloads the rest from the object store. Before it truncates committed
+//     records, it checks that their replacements can be read.
+//   - If the topic is backed up and compacted, it discards its log and downloads the whole archive,
+//     because either side may have removed records that the other needs.
 //
 // A backed-up log with committed records of a later epoch than the archive's last keeps them all,
-// and its archive begins anew. That happens after a time without the object store, and after a
-// recovery of the cluster, which raises all leader epochs by 10,000. After a recovery, a tiered
-// leader also waits for the claim if the object store has a catalog that is newer than its pointer.
+// and a new archive is started. That happens after a period without the object store, and after a
+// metadata recovery, which raises all leader epochs by at least metadata.MinRecoveryEpochJump. After such a
+// recovery, a tiered leader also waits for `kctl store claim` if the object store has a catalog
+// that is newer than its pointer.
 //
-// # Copying partitions
+// # Ingesting partitions
 //
-// The leader of a copying partition takes its batches from a mirror's source or from a backup, with
-// their offsets and leader epochs. It knows nothing else of the source, so replication, failover
-// and consumers work as always. The partition's leader epoch stays above the source's, because
-// followers and clients refuse a lower one. Copying pauses while the ISR is too small or 32 MiB are
-// uncommitted. DeleteRecords and CreatePartitions are refused in each of these phases:
+// The leader of an ingesting partition gets its batches from a mirror's source or from a backup,
+// with their offsets and leader epochs; see Ingester. It knows nothing else about the source, so
+// replication, failover and consumers work as usual. The partition's leader epoch stays above the
+// source's, because followers and clients reject a lower one. Ingesting pauses while the ISR is too
+// small or 32 MiB are uncommitted. DeleteRecords and CreatePartitions are rejected in each of these
+// phases:
 //
-//   - Running: the leader appends copied batches. Producers get POLICY_VIOLATION.
-//   - Draining: all replicas also sync at once, and count as synced only when they have saved the
-//     log start too. Producers get NOT_ENOUGH_REPLICAS, which they retry. The copy can go back to
-//     running.
-//   - Ending: the leader closes the copied history. Producers get NOT_ENOUGH_REPLICAS.
-//   - Read-only: an open partition copies nothing, and still writes the markers of local
+//   - Running: the leader appends the source's batches. Producers get POLICY_VIOLATION.
+//   - Draining: all replicas also sync after every append, and count as synced only when they have
+//     saved the log start offset too. Producers get NOT_ENOUGH_REPLICAS, which they retry. The
+//     ingest can return to Running.
+//   - Ending: the leader closes the ingested transactions. Producers get NOT_ENOUGH_REPLICAS.
+//   - Read-only: a partition that was open ingests nothing, and still writes the markers of local
 //     transactions. Producers get POLICY_VIOLATION.
 //
-// The end of a copy has four steps. A new leader repeats the last three.
+// An ingest ends in four steps. A new leader repeats the last three.
 //
 //  1. The leader epoch rises by at least 10,000, so that local records share no epoch with the
 //     source.
 //  2. The leader aborts the transactions that are open in its log.
-//  3. Every replica forgets the copied producers at the jump of the epoch, or a local producer's
-//     first batch could be dropped as a duplicate. See producer.IngestEndMarkers.
-//  4. When all in-sync replicas have synced the log, the leader opens the partition.
+//  3. Every replica drops the state of the source's producers where the epoch jumps. Otherwise a
+//     local producer's first batch could be dropped as a duplicate. See producer.IngestEndMarkers.
+//  4. When all in-sync replicas have synced the log, the leader opens the partition for producers.
 //
-// A rewind drops the end of a copy whose source has lost records. It leaves the leader alone in the
-// ISR and stays in the metadata, so each replica truncates however late it returns. A replica that
-// has missed two rewinds, or has compacted past the offset, begins anew. rewind.go has the rest.
+// A rewind truncates an ingesting partition whose source has lost records. It leaves the leader
+// alone in the ISR and stays in the metadata, so each replica truncates however late it returns. A
+// replica that has missed two rewinds, or has compacted past the offset, starts again with an empty
+// log. See rewind.go.
 package replica
 
 import (
@@ -95,42 +112,45 @@ import (
 // Partition is a replica of one partition on this broker.
 //
 // Invariants:
-//  1. role, epoch and high watermark change under mu only, so that a wait which succeeds has seen all three agree.
-//  2. an append, of a leader or a follower, is made in the epoch of the role it saw; the log refuses it once ApplyRole told
-//     it a newer one.
-//  3. log start <= high watermark <= log end, and the high watermark never goes back.
+//
+//  1. The role, the leader epoch and the high watermark change only under mu, so that a wait that
+//     succeeds has seen a consistent state of all three.
+//  2. A leader or a follower appends in the leader epoch of the role that it has read. The log
+//     rejects the append once ApplyRole has set a newer epoch.
+//  3. log start <= high watermark <= log end, and the high watermark never decreases.
 type Partition struct {
 	topic *topic
 	index int32
 	env   *env
-	log   *commitlog.Log // nil if the log could not be opened; role.err then says why
+	log   *commitlog.Log // nil if the log could not be opened; role.err then holds the reason
 
 	role     atomic.Pointer[role]
 	readable atomic.Int64 // total bytes committed since the log was opened; see Waiter
-	// confirmedUntil is when this leadership needs its next check; see stillConfirmed.
-	// It changes under mu, and is set to 0 before each event that can put the leadership in doubt.
+	// confirmedUntil is when this leadership needs its next check; see stillConfirmed. It changes
+	// under mu, and is set to 0 before each event that can make the leadership unconfirmed.
 	confirmedUntil atomic.Int64
 	ackedUnsynced  atomic.Int64 // the end of the last append that did not wait for its sync; see PendingWrites
 
 	appended atomic.Int64 // total bytes appended since the log was opened
 	differs  atomic.Pointer[Difference]
-	// aheadOfLeader is set while this follower refuses to truncate committed records that its leader lacks.
+	// aheadOfLeader is set while this follower keeps committed records that its leader is missing,
+	// instead of truncating them.
 	aheadOfLeader atomic.Pointer[Difference]
-	// stuckAt is the offset at which a read last met lost records; see reportLostRead.
+	// stuckAt is the offset at which a read last encountered lost records; see reportLostRead.
 	stuckAt atomic.Int64
 	// throttledRead is nil until karst.replay.bytes.per.second first slows a consumer of this
 	// partition.
 	throttledRead atomic.Pointer[throttledRead]
-	// outOfRange is nil until a read asks for an offset below the log start.
+	// outOfRange is nil until a read asks for an offset below the log start offset.
 	outOfRange atomic.Pointer[outOfRangeReads]
 	// savedStart is the log start offset that was last saved on disk. See durableLogStart.
 	savedStart atomic.Int64
-	// maybeUnconfirmed is set if the leadership may lack a confirmation, so that appends must check it
+	// maybeUnconfirmed is set if the leadership may be unconfirmed, so that appends must check it
 	// under the lock; see leadershipConfirmer. It changes under mu.
 	maybeUnconfirmed atomic.Bool
 	// held is set if a handover may be holding writes with acks=1. It changes under mu.
 	held atomic.Bool
-	// quarantinePending is set while records that the leader lacks are still to be set aside.
+	// quarantinePending is set while records that the leader is missing have yet to be quarantined.
 	quarantinePending atomic.Bool
 	formerLossEpoch   int32                     // the epoch of the incomplete.LossPoint in the intact log that this one replaces
 	formerEnd         atomic.Pointer[formerEnd] // see loss_confirm.go
@@ -138,8 +158,8 @@ type Partition struct {
 	// role, which may work later.
 	reopenable atomic.Bool
 	// pointer is the partition's archive pointer, or nil if it has no archive. awaitsArchive is set
-	// while this broker is the elected leader but its log lacks archived records. Both change under
-	// Set.applying.
+	// while this broker is the elected leader but its log is missing archived records. Both change
+	// under Set.applying.
 	pointer       atomic.Pointer[metadata.ArchivePointer]
 	awaitsArchive atomic.Pointer[archiveCatchUp]
 
@@ -207,12 +227,12 @@ type role struct {
 	takenOver time.Time
 }
 
-// noRole is the role of every partition until ApplyRole.
+// noRole is the role of every partition until the first ApplyRole.
 var noRole = role{meta: metadata.Partition{Leader: -1, LeaderEpoch: -1}}
 
 func (r *role) notLeaderError() error {
 	if r.awaitsArchive {
-		return r.unconfirmedError() // naming this broker as leader would make the client retry at once
+		return r.unconfirmedError() // naming this broker as leader would make the client retry immediately
 	}
 	return &NotLeaderError{Leader: r.meta.Leader, Epoch: r.meta.LeaderEpoch}
 }
@@ -229,7 +249,7 @@ func (r *role) checkLeader() error {
 }
 
 // checkCanServe returns an error unless this broker may serve a consumer. The leader always may. If
-// the parameter anywhere is set, a follower may serve it too (KIP-392).
+// allowFollower is set, a follower may serve it too (KIP-392).
 func (r *role) checkCanServe(allowFollower bool) error {
 	if allowFollower && r.err == nil && r.meta.LeaderEpoch >= 0 && !r.awaitsArchive {
 		return nil
@@ -255,7 +275,7 @@ type partitionOptions struct {
 	env        *env
 	log        *commitlog.Log
 	openErr    error
-	unverified bool // the log may lack records at its end
+	unverified bool // records may be missing at the end of the log
 }
 
 func newPartition(o partitionOptions) *Partition {
@@ -289,7 +309,7 @@ func (p *Partition) topicPartition() files.TopicPartition {
 // Sibling returns another partition of the same topic, or nil if that is not open on this broker.
 func (p *Partition) Sibling(index int32) *Partition { return p.topic.partition(index) }
 
-// Settings returns the topic's settings in force.
+// Settings returns the topic's effective settings.
 func (p *Partition) Settings() *Settings { return p.topic.settings.Load() }
 
 // BatchRules returns the rules for validating a produced batch. The caller copies them and sets Now.
@@ -301,8 +321,8 @@ func (p *Partition) Leader() (metadata.BrokerID, metadata.LeaderEpoch) {
 	return r.meta.Leader, r.meta.LeaderEpoch
 }
 
-// IsRemoved reports whether the topic was deleted or the replica was moved to another broker. A caller
-// that has cached p must then look the partition up again.
+// IsRemoved reports whether the topic was deleted or the replica was reassigned to another broker.
+// A caller that has cached p must then look the partition up again.
 func (p *Partition) IsRemoved() bool {
 	switch p.role.Load().err.(type) {
 	case *metadata.UnknownTopicIDError, *RemovedError:
@@ -311,10 +331,10 @@ func (p *Partition) IsRemoved() bool {
 	return false
 }
 
-// ApplyRole gives the replica its role from m, the partition's state in the metadata image. peers are
-// the registered brokers among the replicas. A state with an older epoch than the current one is
-// ignored. When the leadership changes, all waiting requests end: produces fail with
-// *NotLeaderError, and fetches read again.
+// ApplyRole makes the replica a leader or a follower according to m, the partition's state in the
+// metadata image. peers are the registered brokers among the replicas. A state with an older epoch
+// than the current one is ignored. When the leadership changes, all waiting requests end: produces
+// fail with *NotLeaderError, and fetches read again.
 func (p *Partition) ApplyRole(m metadata.Partition, peers ...replication.Peer) {
 	p.mu.Lock()
 	old := p.role.Load()
@@ -376,8 +396,8 @@ func (p *Partition) offlineError(err error) *files.OfflineError {
 	return &files.OfflineError{Dir: fmt.Sprintf("%s-%d", p.topic.name, p.index), Err: err}
 }
 
-// fail takes the partition offline, or ends it for good if err says that its topic was deleted or
-// its replica was moved. All waiting requests end with err.
+// fail takes the partition offline, or stops it permanently if err indicates that its topic was
+// deleted or its replica was reassigned. All waiting requests fail with err.
 func (p *Partition) fail(err error) {
 	p.mu.Lock()
 	if p.IsRemoved() {

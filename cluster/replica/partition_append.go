@@ -13,14 +13,14 @@ import (
 )
 
 // An append writes to the log without the partition's lock, in the leader epoch of the role that it
-// has read. If the leadership has ended meanwhile, the log refuses that epoch. The append then
-// takes the lock to advance the high watermark, which package replication computes from the log ends
-// of the ISR. A follower's fetch, a sync and a change of the ISR advance it in the same way.
+// has read. If the leadership has ended meanwhile, the log rejects that epoch. The append then
+// takes the lock to advance the high watermark, which package replication computes from the log
+// ends of the ISR. A follower's fetch, a sync and a change of the ISR advance it in the same way.
 //
 // All of these go through advanceWatermarkLocked, which queues new records for the followers and
-// collects the produces and fetches that can now be answered. Their callbacks run after the lock is
-// released. Role and high watermark change under the same lock, so a produce is never acknowledged
-// because a later leader has committed other records at its offsets.
+// collects the produces and fetches that can now be completed. Their callbacks run after the lock
+// is released. The role and the high watermark change under the same lock, so a produce is never
+// acknowledged because a later leader has committed other records at its offsets.
 
 const maxOffset = math.MaxInt64
 
@@ -49,12 +49,12 @@ type Appended struct {
 }
 
 // Append writes one validated batch as the leader. It does not wait for followers: for acks=all,
-// the caller then calls Await unless Appended.Committed is true. A leader that was deposed
-// meanwhile is refused by the log, which knows a newer epoch. With acks=1, Append waits while a
-// handover is in progress.
+// the caller then calls AwaitCommit unless Appended.Committed is true. If the leader was replaced
+// meanwhile, the log rejects the append, because it knows a newer epoch. With acks=1, Append waits
+// while a handover is in progress.
 //
-// Errors: *NotLeaderError, *files.OfflineError, *NotEnoughReplicasError, those of Ingester.ProduceError,
-// and those of commitlog.Log.Append.
+// Errors: *NotLeaderError, *files.OfflineError, *NotEnoughReplicasError, those of
+// Ingester.ProduceError, and those of commitlog.Log.Append.
 func (p *Partition) Append(b batch.Batch, o AppendOptions) (Appended, error) {
 	return p.append(p.role.Load(), b, o)
 }
@@ -101,7 +101,7 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 		p.topic.appends.Add(1)
 		p.appended.Add(int64(len(b)))
 	}
-	if o.Acks != -1 && p.Settings().Log.Fsync { // no Await follows, and readers see only what is synced
+	if o.Acks != -1 && p.Settings().Log.Fsync { // no AwaitCommit follows, and consumers see only synced records
 		if !o.marker {
 			p.noteAckedUnsynced(a.Last + 1)
 		}
@@ -113,13 +113,14 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 	return Appended{AppendResult: a, Epoch: r.meta.LeaderEpoch, Committed: committed}, nil
 }
 
-// reorderWindow is how long a new leader takes a gap in a producer's sequences for a batch that has
-// overtaken another: one that went to the old leader, or came too early.
+// reorderWindow is how long a new leader assumes that a gap in a producer's sequence numbers comes
+// from reordering: the missing batch was sent to the old leader, or arrived here before this broker
+// became the leader.
 const reorderWindow = time.Second
 
-// retryIfReordered turns the refusal of such a batch into an error that clients just retry. After
-// OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka raises its epoch and repeats its unacknowledged batches
-// in all partitions, which doubles those that were stored.
+// retryIfReordered turns the sequence error for such a gap into an error that clients simply retry.
+// After OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka bumps its epoch and resends its unacknowledged
+// batches in all partitions, which duplicates those that were already stored.
 func (p *Partition) retryIfReordered(r *role, err error) error {
 	gap, ok := errors.AsType[*producer.OutOfOrderSequenceError](err)
 	if ok && gap.Sequence > gap.Last && p.env.mono().Before(r.takenOver.Add(reorderWindow)) {
@@ -217,8 +218,9 @@ func (p *Partition) isrShrunkError(r *role) error {
 	return nil
 }
 
-// AwaitCommit calls w.Done once the high watermark has reached w.End in leader epoch w.Epoch, possibly at once. With
-// karst.durability=fsync it requests a sync, which concurrent waiters share.
+// AwaitCommit calls w.Done once the high watermark has reached w.End in leader epoch w.Epoch,
+// possibly before it returns. With karst.durability=fsync it requests a sync, which concurrent
+// waiters share.
 func (p *Partition) AwaitCommit(w *CommitWait) {
 	p.mu.Lock()
 	r := p.role.Load()
@@ -241,8 +243,8 @@ func (p *Partition) AwaitCommit(w *CommitWait) {
 	w.Done.Committed(w, err)
 }
 
-// CancelWait cancels a wait that Await has registered. It returns false if w.Done was called or is
-// about to be.
+// CancelWait cancels a wait that AwaitCommit has registered. It returns false if w.Done was called
+// or is about to be.
 func (p *Partition) CancelWait(w *CommitWait) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -74,16 +74,17 @@ func (p *Partition) tryConfirm(r *role, asked time.Time) (confirmed, pending boo
 	return false, true
 }
 
-// triggerFetchesLocked answers the followers' parked fetches, so that they fetch again at once.
+// triggerFetchesLocked responds to the followers' parked fetches, so that they fetch again
+// immediately.
 func (p *Partition) triggerFetchesLocked() {
 	for _, c := range p.mu.cursors {
 		c.session.respondNow()
 	}
 }
 
-// confirmEpoch checks that the leader may tell a client where a leader epoch ends. If the client's
-// epoch is newer than the leader's own, there is a newer leader, unless the followers confirm this
-// one. In that case the client has the epoch from a deleted topic of the same name.
+// confirmEpoch checks that the leader may report the end of a leader epoch to a client. If the
+// client's epoch is newer than the leader's own, there is a newer leader, unless the followers
+// confirm this one. In that case the client has the epoch from a deleted topic of the same name.
 func (p *Partition) confirmEpoch(r *role, epoch metadata.LeaderEpoch, asked time.Time) error {
 	if epoch > r.meta.LeaderEpoch && !p.awaitConfirmation(r, asked) {
 		return &UnknownEpochError{Requested: epoch, Current: r.meta.LeaderEpoch}

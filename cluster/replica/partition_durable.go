@@ -17,13 +17,13 @@ const (
 	pollsPerSyncRequest = 50
 )
 
-// WaitDurable is WaitCommitted, and also waits until all in-sync replicas have synced the log up to
-// end. Use it before you record in another log that these records exist. That log may be synced
-// first, and after a power cut it would then refer to records that are gone.
+// WaitDurable is like WaitCommitted, but also waits until all in-sync replicas have synced the log
+// up to end. Use it before you record in another log that these records exist. That log may be
+// synced first, and after a power loss it would then refer to records that are gone.
 //
 // A sync of the leader alone is not enough, because the leader may leave the ISR before the others
-// lose power. So the leader asks its followers for a sync in its fetch responses, and they report
-// their synced offsets in their next requests. That works with any karst.durability.
+// lose power. The leader therefore asks its followers for a sync in its fetch responses, and they
+// report their synced offsets in their next requests. That works with any karst.durability.
 func WaitDurable(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64) error {
 	if err := WaitLocalSync(ctx, p, epoch, end); err != nil || end <= 0 {
 		return err
@@ -65,7 +65,8 @@ func (p *Partition) askForSyncLocked() {
 	}
 }
 
-// WaitLocalSync is WaitCommitted, and also waits until this broker has synced the log up to end.
+// WaitLocalSync is like WaitCommitted, but also waits until this broker has synced the log up to
+// end.
 func WaitLocalSync(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64) error {
 	synced := func() bool { return p.log.SyncedEnd() >= end }
 	if !synced() {
@@ -92,7 +93,8 @@ func (p *Partition) pollCommitted(ctx context.Context, epoch metadata.LeaderEpoc
 	}
 }
 
-// Progress says how far a leader's log is written, replicated and synced. Synced <= Committed <= End.
+// Progress reports how far a leader's log is written, replicated and synced. Synced <= Committed <=
+// End.
 type Progress struct {
 	Epoch     metadata.LeaderEpoch // offsets of different epochs cannot be compared
 	End       int64

@@ -6,12 +6,14 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A power cut or an unclean election can take records from the end of a log, and new records then
-// get their offsets. Whoever keeps a position elsewhere (a committed offset, share state) keeps the
-// leader epoch with it, and checks both against the log with the functions of this file.
+// A power loss or an unclean election can remove records from the end of a log, and new records
+// then get their offsets. Any component that stores a position elsewhere, such as a committed
+// offset or share group state, stores the leader epoch with it, and validates both against the log
+// with the functions in this file.
 
 // EpochBefore returns the leader epoch of the record before an offset. It returns false if this
-// replica lacks that record, or if the record is uncommitted and the leader may not have it.
+// replica does not have that record, or if the record is uncommitted and the leader may not have
+// it.
 func EpochBefore(p *Partition, offset int64) (metadata.LeaderEpoch, bool) {
 	r := p.role.Load()
 	if r.err != nil || offset > p.log.HighWatermark() && p.log.LastEpoch() != int32(r.meta.LeaderEpoch) {
@@ -34,8 +36,10 @@ func FirstOffsetAfterEpoch(p *Partition, epoch metadata.LeaderEpoch) (int64, boo
 	return first, first < end || r.leads
 }
 
-// ResumeOffset returns where a reader goes on who has reached an offset, and has read no record from
-// the leader epoch unseen on (0: unknown). It opens no log that lacks such records.
+// ResumeOffset returns the offset at which a reader should continue. The reader has reached the
+// given offset, and has read no record of the leader epoch unseen or later (0 if that is unknown).
+// The result is lower than offset if such records have since replaced ones that it has read. An
+// idle log without such records is not loaded.
 func ResumeOffset(p *Partition, offset int64, unseen int32) int64 {
 	if unseen > 0 && p.log.LastEpoch() >= unseen {
 		if first, ok := FirstOffsetAfterEpoch(p, metadata.LeaderEpoch(unseen-1)); ok {

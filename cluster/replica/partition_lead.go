@@ -50,7 +50,7 @@ func (p *Partition) checkLaggingFollowers() {
 	p.runLeaderEvent((*replication.Leader).Tick)
 }
 
-// proposalDone gives the outcome of a proposed ISR change to the leader's state machine.
+// proposalDone passes the outcome of a proposed ISR change to the leader's state machine.
 func (p *Partition) proposalDone(c *replication.Proposal, o replication.ProposalOutcome) {
 	p.runLeaderEvent(func(l *replication.Leader, now time.Time) replication.Effects { return l.ProposalDone(c, o, now) })
 }
@@ -128,7 +128,7 @@ func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 }
 
 // matchFollowerLog returns where the follower's last leader epoch ends in the leader's log. The
-// result proven is true if the logs are known to match without loading the leader's, which is the
+// result matched is true if the logs are known to match without loading the leader's, which is the
 // usual case: the follower's last batch is of the current epoch, or both logs end at the same
 // offset and epoch.
 func (p *Partition) matchFollowerLog(r *role, q replication.FetchRequest) (matched bool, end replication.EpochEnd) {
@@ -169,7 +169,7 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, matched b
 		c.sentUpTo = appended
 	}
 	if !p.log.Mark().LossPoint.Holes.Empty() {
-		c.sentHW = -1 // answer even without news: the follower may have put the last response off to keep records
+		c.sentHW = -1 // respond even without changes: the follower may have skipped the last response to quarantine records
 	}
 	f := replication.Fetch{Member: m, End: q.From, Committable: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session}
 	f.LeaderSynced = p.log.SyncedEnd()
@@ -194,7 +194,7 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, matched b
 	case decision.Wait:
 		c.resp.Failure = replication.LeaderUnavailable
 	case decision.MustRebuild:
-		c.resp.MustRebuild, c.sentHW = true, -1 // answer even without news
+		c.resp.MustRebuild, c.sentHW = true, -1 // respond even without changes
 	default:
 		p.mu.lead.AdoptStart(decision.AdoptOffset)
 		effects = p.mu.lead.Fetched(f, now)
@@ -247,8 +247,8 @@ func (p *Partition) detachCursor(c *cursor) {
 	}
 }
 
-// followerLeftLocked tells the leader's state machine that a cursor's session no longer counts for
-// this partition.
+// followerLeftLocked notifies the leader's state machine that a cursor's session no longer counts
+// for this partition.
 func (p *Partition) followerLeftLocked(c *cursor) {
 	if p.mu.lead != nil {
 		p.mu.lead.FollowerLeft(c.session.follower.Broker, c.session)

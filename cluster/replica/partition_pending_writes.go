@@ -6,9 +6,10 @@ import (
 )
 
 // With karst.durability=fsync, a write with acks=1 is acknowledged before its sync, and becomes
-// visible only after it. On a Kafka leader without followers, it is visible at once. Clients rely
-// on that when they produce and then ask for the end of the log. Such requests therefore wait for
-// the sync. If the leader has in-sync followers, Kafka gives no such guarantee, and nothing waits.
+// visible only after it. On a Kafka leader without followers, it is visible immediately. Clients
+// rely on that when they produce and then ask for the end of the log. Such requests therefore wait
+// for the sync. If the leader has in-sync followers, Kafka gives no such guarantee, and nothing
+// waits.
 //
 // On a partition with one replica, such a write requests its sync only if a fetch is waiting.
 // Otherwise the log's periodic flush covers many writes at a time, which is much cheaper.

@@ -19,24 +19,24 @@ import (
 )
 
 // Consumers see only committed records, so any replica that has them can return them without
-// checking its role again, and a read usually takes no lock of the partition. The answers that need
-// care are those without records. "Nothing new" and "out of range" may be wrong on a leader that
-// was replaced, and the second makes a client reset its position. So a leader gives them only while
-// its leadership is confirmed; see leadershipConfirmer.
+// checking its role again, and a read usually takes no lock of the partition. The responses that
+// need care are those without records. "No new records" and "out of range" may be wrong on a leader
+// that was replaced, and the second makes a client reset its position. A leader therefore returns
+// them only while its leadership is confirmed; see leadershipConfirmer.
 //
 // Records below the local log's start come from the archive. A read never waits for the object
 // store, which would delay the other partitions of the same fetch. It starts a load and returns
 // ReadResult.Pending instead.
 
-// ReadRequest is what a consumer's fetch asks of one partition.
+// ReadRequest is one partition of a consumer's fetch request.
 type ReadRequest struct {
 	From          int64
 	MaxBytes      int
-	WholeFirst    bool                   // the first batch is given whole even if larger than MaxBytes (KIP-74)
-	ReadCommitted bool                   // isolation level read_committed: up to the last stable offset, with aborted lists
+	WholeFirst    bool                   // return the first batch even if it is larger than MaxBytes (KIP-74)
+	ReadCommitted bool                   // read up to the last stable offset, and list aborted transactions
 	CurrentEpoch  metadata.LeaderEpoch   // the client's leader epoch; -1 none (KIP-320)
 	FetchedEpoch  metadata.LeaderEpoch   // epoch of the last record the client has; -1 none (KIP-595)
-	AllowFollower bool                   // a follower may answer (KIP-392)
+	AllowFollower bool                   // a follower may serve the read (KIP-392)
 	Rack          string                 // the client's rack, if it asks which replica to read from
 	ArrivedAt     time.Time              // when the request arrived; zero: now
 	LocalOnly     bool                   // the response has no more room for archived records, which take memory
@@ -53,8 +53,8 @@ type ReadResult struct {
 	LogStart      int64
 	Aborted       []files.AbortedTxn
 	Diverging     *commitlog.EpochEnd // if set, the client's log diverges here, and no records are returned
-	// If HasPreferred is set, no records are returned and the client should read from this replica: a
-	// follower in its rack, or the leader of a stranded follower.
+	// If HasPreferred is set, no records are returned and the client should read from this replica:
+	// a follower in its rack, or the leader if this follower is cut off from it.
 	Preferred    metadata.BrokerID
 	HasPreferred bool
 	// Pending is set if the records are being loaded from the object store. Repeat the read when it
@@ -63,10 +63,10 @@ type ReadResult struct {
 }
 
 // Read returns records below the high watermark, or below the last stable offset for
-// read_committed. An offset between that limit and the log end gives no records and no error. An
-// offset outside the log gives a *commitlog.OffsetRangeError. An unconfirmed leader returns
-// committed records at once, but waits as AwaitConfirmed does before any other answer. Read never
-// waits for the object store.
+// read_committed. For an offset between that limit and the log end it returns no records and no
+// error. For an offset outside the log it returns a *commitlog.OffsetRangeError. An unconfirmed
+// leader returns committed records immediately, but waits as AwaitConfirmed does before any other
+// response. Read never waits for the object store.
 //
 // Other errors: *NotLeaderError, *files.OfflineError, *FencedEpochError, *UnknownEpochError,
 // *metadata.UnknownTopicIDError, *RemoteError, *HighWatermarkBehindError from a follower that is
@@ -119,7 +119,7 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 	if err := p.readRecords(&q, before, &res); err != nil {
 		if bad, ok := errors.AsType[*commitlog.CorruptBatchError](err); ok {
 			p.reportLostRead(q.From, bad)
-			if len(r.meta.Replicas) == 1 { // a retry cannot help, so clients must tell the application
+			if len(r.meta.Replicas) == 1 { // a retry cannot help, so clients must notify the application
 				return ReadResult{}, &batch.CorruptError{Reason: bad.Error()}
 			}
 		}
@@ -188,7 +188,8 @@ func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) 
 	case err != nil:
 		return false, &RemoteError{err}
 	case got.Slice.Len() == 0 && got.End >= before && (q.WholeFirst || q.MaxBytes >= batch.HeaderSize):
-		// Only a batch takes a consumer across a gap, and none follows this one.
+		// A consumer moves past a gap in the offsets only when it receives a batch, and no batch
+		// follows this gap.
 		empty := []byte(batch.NewFiller(q.From, before, -1))
 		res.Slice, res.Available = commitlog.MemorySlice(&empty, 0, len(empty)), commitlog.MaxAvailable
 		return false, nil
@@ -325,7 +326,7 @@ func (p *Partition) epochEnd(epoch metadata.LeaderEpoch) (commitlog.EpochEnd, er
 }
 
 func (p *Partition) handleReadError(err error) error {
-	if _, remote := err.(*RemoteError); remote { // an error of the object store says nothing about the local log
+	if _, remote := err.(*RemoteError); remote { // an object store error does not affect the local log
 		return err
 	}
 	if _, batchOnly := err.(*commitlog.CorruptBatchError); batchOnly { // the other records stay readable
@@ -348,13 +349,13 @@ func (p *Partition) handleReadError(err error) error {
 	return err
 }
 
-// ReadableBytes returns a counter of the bytes that became readable so far. A fetch takes it before it reads and hands it to
-// Park, so that nothing that arrives in between is missed.
+// ReadableBytes returns a counter of the bytes that have become readable so far. A fetch gets the
+// value before it reads and passes it to Park, so that it misses nothing that arrives in between.
 func (p *Partition) ReadableBytes() int64 { return p.readable.Load() }
 
 // Park registers a fetch that waits for records of this partition. Call w.Arm first. The parameter
-// seen is the value that ReadableBytes had before the fetch last read. The fetch wakes at once if enough
-// bytes have arrived since.
+// seen is the value that ReadableBytes returned before the fetch last read. The fetch wakes
+// immediately if enough bytes have arrived since.
 func (p *Partition) Park(w *Waiter, seen int64) {
 	w.entries = append(w.entries, parkedFetch{w: w, p: p, seen: seen})
 	s := &w.entries[len(w.entries)-1]
@@ -380,19 +381,20 @@ func (p *Partition) unpark(s *parkedFetch) {
 	}
 }
 
-// CountBytesOut counts bytes that a fetch of this partition gave to a client.
+// CountBytesOut counts bytes of this partition that a fetch has sent to a client.
 func (p *Partition) CountBytesOut(bytes int64) {
 	p.topic.bytesOut.Add(bytes)
 	p.topic.reads.Add(1)
 }
 
-// Ends is a snapshot of where a partition begins and ends.
+// Ends is a snapshot of a partition's start and end offsets.
 type Ends struct {
 	Start, Stable, HighWatermark, End int64
 	LocalStart                        int64                // records below it are only in the archive
 	Epoch                             metadata.LeaderEpoch // of the current leader
-	// HighWatermarkErr, if set, is why the high watermark must not be reported yet: an earlier leader may have reported a higher one (KIP-207).
-	// Records below HighWatermark are committed in any case.
+	// HighWatermarkErr, if set, is why the high watermark must not be reported yet: an earlier
+	// leader may have reported a higher one (KIP-207). Records below HighWatermark are committed in
+	// any case.
 	HighWatermarkErr error
 }
 
@@ -415,7 +417,7 @@ func (p *Partition) Ends(asked metadata.LeaderEpoch) (Ends, error) {
 	return e, nil
 }
 
-// ConfirmedEnds is Ends for a client: an unconfirmed leader refuses with *NotLeaderError.
+// ConfirmedEnds is like Ends, but for a client: an unconfirmed leader returns a *NotLeaderError.
 func (p *Partition) ConfirmedEnds(asked metadata.LeaderEpoch) (Ends, error) {
 	e, err := p.Ends(asked)
 	if err == nil && !p.Confirmed() {
@@ -433,7 +435,8 @@ func (p *Partition) EpochAt(offset int64) metadata.LeaderEpoch {
 // Segments describes the files of the log, oldest first.
 func (p *Partition) Segments() []commitlog.SegmentInfo { return p.log.Segments() }
 
-// Producers describes the idempotent producers that the partition remembers. Only the leader answers.
+// Producers describes the idempotent producers that the partition remembers. It fails unless this
+// broker leads.
 func (p *Partition) Producers() ([]producer.Info, error) {
 	if err := p.role.Load().checkLeader(); err != nil {
 		return nil, err
@@ -441,7 +444,8 @@ func (p *Partition) Producers() ([]producer.Info, error) {
 	return p.log.Producers(), nil
 }
 
-// ProducersOfReplica is like Producers, but a follower answers too, as far as it has copied the log.
+// ProducersOfReplica is like Producers, but also works on a follower, as far as it has replicated
+// the log.
 func (p *Partition) ProducersOfReplica() ([]producer.Info, error) {
 	if err := p.role.Load().checkCanServe(true); err != nil {
 		return nil, err
@@ -449,7 +453,7 @@ func (p *Partition) ProducersOfReplica() ([]producer.Info, error) {
 	return p.log.Producers(), nil
 }
 
-// EndOf answers OffsetForLeaderEpoch: it returns the log's largest leader epoch at or below the
+// EndOf implements OffsetForLeaderEpoch: it returns the log's largest leader epoch at or below the
 // given one, and that epoch's end offset. It returns {-1, -1} if the given epoch is -1 or newer
 // than all epochs of the log (KIP-101, KIP-279).
 func (p *Partition) EndOf(epoch, asked metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
@@ -496,7 +500,7 @@ func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) 
 			return -1, p.handleAppendError(err)
 		}
 	}
-	p.advanceWatermark(-1, 0, nil) // notify the followers, also of a start that retention has raised
+	p.advanceWatermark(-1, 0, nil) // notify the followers, also if it was retention that raised the offset
 	return p.log.Start(), nil
 }
 
@@ -511,13 +515,13 @@ func (p *Partition) ParkedFetches() int {
 	return n
 }
 
-// CompactionRemovals is commitlog.TombstoneRemovals.Get for a partition that this broker leads. A reader that
-// replays a compacted log needs it to know whether it has missed a tombstone.
+// CompactionRemovals returns the result of commitlog.TombstoneRemovals.Get for a partition that this broker
+// leads. A reader that replays a compacted log needs it to know whether it has missed a tombstone.
 func CompactionRemovals(p *Partition) (below, version int64) { return p.log.TombstoneRemovals().Get() }
 
 // VerifyLeader reports whether this broker is certainly still the leader: no other leader can have
 // committed anything before the call. Confirmed is weaker, because it stays true for a moment after
-// a network partition. Unrivalled waits for a round trip to the followers, so a handler of the
+// a network partition. VerifyLeader waits for a round trip to the followers, so a handler of the
 // cluster port that calls it needs a connection of its own.
 func VerifyLeader(p *Partition) bool {
 	r := p.role.Load()

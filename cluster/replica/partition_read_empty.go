@@ -5,10 +5,10 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// extendToRecords is for a read that has found only the empty batches which compaction leaves of a
+// extendToRecords handles a read that has found only the empty batches which compaction leaves of a
 // segment. It adds the batches of the next segments up to the first with records, and returns the
-// offset after them, or -1 if it has changed nothing. librdkafka takes a response without records
-// for a batch that did not fit, and fails after about ten.
+// offset after them, or -1 if it has changed nothing. librdkafka interprets a response without
+// records as a batch that did not fit, and fails after about ten of them.
 func (p *Partition) extendToRecords(q *ReadRequest, before int64, res *ReadResult) (end int64) {
 	end = endOfEmptyBatches(res.Slice)
 	if end < 0 {
@@ -30,7 +30,8 @@ func (p *Partition) extendToRecords(q *ReadRequest, before int64, res *ReadResul
 	return end
 }
 
-// batchFrom returns the first batch from an offset on, or nil. The next fetch meets any error.
+// batchFrom returns the first batch from an offset on, or nil. It ignores errors, which the next
+// fetch reports.
 func (p *Partition) batchFrom(offset, before int64) batch.Batch {
 	s, err := p.log.Read(commitlog.ReadOptions{From: offset, Before: before, MaxBytes: 1, WholeFirst: true})
 	if err != nil {

@@ -74,7 +74,7 @@ type pausedLease struct{ Lease }
 func (pausedLease) Resumed() time.Time { return testTime }
 
 // Broker 1 leads, 2 has just fetched, and 3 is silent. With min.insync.replicas=2 that confirms the
-// leadership. After each event, "nothing new" could be a wrong answer.
+// leadership. After each event, "no new records" could be a wrong response.
 func TestIdleReaderNeedsAConfirmedLeader(t *testing.T) {
 	ids := []metadata.BrokerID{1, 2, 3}
 	three := metadata.Partition{Replicas: ids, ISR: ids, Leader: 1, LeaderEpoch: 6}

@@ -18,7 +18,7 @@ func WaitCommitted(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch
 	p.AwaitCommit(w)
 	select {
 	case err := <-done:
-		if errors.As(err, new(*NotEnoughReplicasAfterAppendError)) { // the high watermark has passed all the same
+		if errors.As(err, new(*NotEnoughReplicasAfterAppendError)) { // the high watermark has passed nevertheless
 			return nil
 		}
 		return err
@@ -72,7 +72,7 @@ func ScanCommitted(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch
 	return ctx.Err()
 }
 
-// scanBuffer passes the whole batches of buf to f and returns the offset to go on from.
+// scanBuffer passes the complete batches of buf to f, and returns the offset at which to continue.
 func scanBuffer(buf []byte, next, end int64, f func(batch.Batch) error) (int64, error) {
 	for {
 		b, rest, err := batch.Next(buf)
@@ -95,8 +95,8 @@ func scanBuffer(buf []byte, next, end int64, f func(batch.Batch) error) (int64, 
 	}
 }
 
-// PeekBatches reads committed batches from a leader's own disk. Unlike a fetch, it counts as no traffic
-// and loads nothing from the object store.
+// PeekBatches reads committed batches from a leader's local disk. Unlike a fetch, it is not counted
+// as traffic and loads nothing from the object store.
 func PeekBatches(p *Partition, from int64, maxBytes int, wholeFirst bool) ([]byte, error) {
 	if err := p.role.Load().checkLeader(); err != nil {
 		return nil, err

@@ -18,10 +18,10 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// testTime is when everything happens.
+// testTime is the wall-clock time in all tests.
 var testTime = time.UnixMilli(1_700_000_000_000)
 
-// testPartition makes a partition over a disk in memory, led by broker 1 in epoch 5.
+// testPartition is a partition on an in-memory disk, led by broker 1 in epoch 5.
 type testPartition struct {
 	*Partition
 	syncs atomic.Int32
@@ -166,8 +166,8 @@ func TestTurningFsyncOffCommitsUnsyncedRecords(t *testing.T) {
 	}
 }
 
-// Ten thousand produces wait; a change of leadership ends each exactly once, with NotLeaderError, while others are
-// being added and forgotten.
+// Ten thousand produces are waiting. A leader change ends each exactly once, with NotLeaderError,
+// while others are being added and cancelled.
 func TestRoleChangeEndsEveryWaitOnce(t *testing.T) {
 	const n = 10_000
 	b := newTestPartition(t, true)
@@ -206,7 +206,8 @@ func TestRoleChangeEndsEveryWaitOnce(t *testing.T) {
 	}
 }
 
-// The high watermark passes under a later leadership of the same broker: what it covers may be other bytes.
+// The high watermark passes the offset in a later leader epoch of the same broker, so it may cover
+// different records.
 func TestCommitWaitFromEarlierLeaderEpochFails(t *testing.T) {
 	b := newTestPartition(t, true)
 	a := b.append(t, 1)
@@ -340,8 +341,8 @@ func TestReadReturnsDivergingEpoch(t *testing.T) {
 	}
 }
 
-// A reader of committed records stops at the first open transaction, gets the list of aborted ones, and is not held by
-// what other partitions have open.
+// A read_committed consumer stops at the first open transaction, gets the list of aborted ones, and
+// is not held back by open transactions in other partitions.
 func TestReadCommittedStopsAtTheOpenTransaction(t *testing.T) {
 	b := newTestPartition(t, false)
 	w := batch.NewBuilder(batch.BuilderOptions{HasProducer: true, ProducerID: 9, Transactional: true})

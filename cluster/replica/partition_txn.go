@@ -19,7 +19,7 @@ func (p *Partition) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 	if err := r.checkLeader(); err != nil {
 		return producer.TxnGuard{}, err
 	}
-	if r.meta.Ingest.SourceOwnsLog() { // the id may be that of the source's producer
+	if r.meta.Ingest.SourceOwnsLog() { // the id may belong to a producer of the source
 		return producer.TxnGuard{Epoch: -1, First: -1, Marker: -1}, nil
 	}
 	return p.log.TxnGuard(producerID)
@@ -33,8 +33,8 @@ type MarkerOptions struct {
 }
 
 // AppendMarker writes a control batch that ends a transaction, as leader. Like Append it does not
-// wait: the end of the transaction counts once the high watermark has passed the marker. A
-// partition that is being copied acknowledges the marker without writing it.
+// wait: the end of the transaction counts once the high watermark has passed the marker. An
+// ingesting partition acknowledges the marker without writing it.
 //
 // Errors: those of Append, *producer.CoordinatorEpochError, *producer.TxnChangedError.
 func (p *Partition) AppendMarker(b batch.Batch, o MarkerOptions) (Appended, error) {

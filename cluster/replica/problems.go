@@ -13,9 +13,9 @@ type Problem struct {
 	Partition int32
 
 	Corruption     *commitlog.Corruption     // the log's data is corrupt
-	OpenErr        error                     // the log cannot be opened, for another reason than damage
+	OpenErr        error                     // the log cannot be opened, for a reason other than corruption
 	Differs        *Difference               // the log differs from the leader's
-	AheadOfLeader  *Difference               // the replica keeps committed records that its leader lacks
+	AheadOfLeader  *Difference               // the replica keeps committed records that its leader is missing
 	CleanupBlocked *commitlog.CleanupBlocker // retention or compaction of the log is blocked
 	AwaitsArchive  *ArchiveCatchUpError      // the elected leader must first catch up with the archive
 }
@@ -67,8 +67,8 @@ func (p *Partition) problems() (all []Problem) {
 	return all
 }
 
-// corruption returns what is known to be corrupt in the replica's log, or nil. Damage that has kept the
-// log from opening or loading has no offsets.
+// corruption returns what is known to be corrupt in the replica's log, or nil. If the corruption
+// has prevented the log from opening or loading, the result has no offsets.
 func (p *Partition) corruption() *commitlog.Corruption {
 	if p.log != nil {
 		if d := p.log.KnownCorruption(); d != nil {
@@ -90,7 +90,7 @@ func (p *Partition) epochAheadError() *commitlog.EpochAheadError {
 }
 
 // logLoadError returns the error of an idle log that was not loaded when the broker started, and
-// that failed to load at its first use. Such a log refuses all requests until a restart.
+// that failed to load at its first use. Such a log rejects all requests until a restart.
 func (p *Partition) logLoadError() error {
 	if p.log == nil {
 		return nil

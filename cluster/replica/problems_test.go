@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// However damage is found, the list of problems and the metric both have it.
+// However corruption is found, it appears both in the list of problems and in the metric.
 func TestCorruptionIsListedAndCounted(t *testing.T) {
 	const segment = "/log/t-0/00000000000000000000.log"
 	whileStopped := func(spoil func([]byte) []byte) func(*testBroker) {

@@ -10,9 +10,9 @@ import (
 // logInterval is the shortest time between two lines with the same message and reason.
 const logInterval = 10 * time.Second
 
-// rateLimitedLog logs events that can hit thousands of partitions or requests at once. A line names
-// the first such event, and counts those that were left out since the line before. A nil
-// rateLimitedLog logs nothing.
+// rateLimitedLog logs events that can affect thousands of partitions or requests at the same time.
+// A line describes the first such event, and counts those that were omitted since the previous
+// line. A nil rateLimitedLog logs nothing.
 type rateLimitedLog struct {
 	logger *slog.Logger
 	mono   func() time.Time

@@ -14,12 +14,12 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// Compaction eventually removes tombstones and transaction markers. A follower that was away for
-// that long would keep a deleted key or an open transaction for ever, so it copies its whole log
-// again. replication.CompactionRemovals says how it notices that.
+// Compaction eventually removes tombstones and transaction markers. A follower that was down for
+// that long would keep a deleted key or an open transaction indefinitely, so it rebuilds its log.
+// replication.CompactionRemovals explains how it detects that.
 //
-// The fetcher only reports such a follower and backs off, because it serves other partitions too.
-// The loop in failed_replicas.go then replaces the log with an empty one. A replica that may still be
+// The fetcher only queues such a follower and backs off, because it serves other partitions too.
+// Set.handleFailedReplicas then replaces the log with an empty one. A replica that may still be
 // elected first leaves the ISR and the ELR, so that an empty log cannot become the leader. The old
 // log is kept until the new one is in sync.
 
@@ -32,7 +32,8 @@ func (c *cursor) readWithRemovals(lane replication.Lane, maxBytes int) (Follower
 	removals := c.p.log.TombstoneRemovals()
 	_, before := removals.Get()
 	res, ok := c.p.readForFollower(c, lane, maxBytes)
-	// This comes after the log start was read, so that a deletion in between does not look unagreed.
+	// Read this after the log start offset, so that a deletion in between does not make that offset
+	// appear higher than the agreed one.
 	res.AgreedStart = protocol.AgreedStart{Offset: c.p.logStartState().AgreedStart(), Reported: true}
 	res.RemovedBelow, res.RemovalVersion = removals.Get()
 	if res.RemovalVersion != before { // compaction ran during the read, so report a version that matches neither state
@@ -41,8 +42,8 @@ func (c *cursor) readWithRemovals(lane replication.Lane, maxBytes int) (Follower
 	return res, ok
 }
 
-// retainTombstones makes compaction keep the tombstones and markers that p's followers are about to
-// copy.
+// retainTombstones makes compaction keep the tombstones and markers that p's followers have yet to
+// fetch.
 func (p *Partition) retainTombstones() {
 	removals := p.log.TombstoneRemovals()
 	removals.SetKeepFrom(func() int64 {
@@ -56,7 +57,7 @@ func (p *Partition) retainTombstones() {
 	})
 }
 
-// queueRebuild queues a follower whose log must be copied again for Set.rebuildQueued.
+// queueRebuild queues a follower whose log must be rebuilt for Set.rebuildQueued.
 func (a *fetchers) queueRebuild(d *followedPartition) {
 	a.addToRebuildQueue(d)
 	timeutil.Wake(a.set.failureWake)
@@ -70,9 +71,9 @@ func (a *fetchers) addToRebuildQueue(d *followedPartition) {
 	}
 }
 
-// rebuildQueued replaces the logs that fetchers have reported. Replicas that may still be elected
-// resign instead, and are reported again once the metadata shows that they have left the ISR and
-// the ELR. It reports whether there were any.
+// rebuildQueued rebuilds the logs that fetchers have queued. Replicas that may still be elected
+// resign instead, and are queued again once the metadata shows that they have left the ISR and the
+// ELR. It reports whether any were queued.
 func (s *Set) rebuildQueued(ctx context.Context) bool {
 	s.fetchers.mu.Lock()
 	outdated := s.fetchers.mu.toRebuild
@@ -89,7 +90,8 @@ func (s *Set) rebuildQueued(ctx context.Context) bool {
 	return len(outdated) > 0
 }
 
-// rebuildFollower sets a follower's log aside and begins an empty one, unless the replica must resign first.
+// rebuildFollower quarantines a follower's log and begins an empty one, unless the replica must
+// resign first.
 func (s *Set) rebuildFollower(ctx context.Context, d *followedPartition) (mustResign bool) {
 	s.applying.Lock()
 	defer s.applying.Unlock()
@@ -121,7 +123,7 @@ func (s *Set) rebuildFollower(ctx context.Context, d *followedPartition) (mustRe
 	return false
 }
 
-// rebuildLog sets an intact log aside until its copy is in sync, and calls openEmptyLog.
+// rebuildLog quarantines an intact log until its replacement is in sync, and calls openEmptyLog.
 func (s *Set) rebuildLog(ctx context.Context, p *Partition) {
 	if err := s.dirs.QuarantineForRebuild(p.topicPartition(), s.Image().Index()); err != nil {
 		s.logger.Error("replica is offline on this broker", "topic", p.Topic(), "partition", p.Index(), "err", err)
@@ -131,7 +133,8 @@ func (s *Set) rebuildLog(ctx context.Context, p *Partition) {
 	s.openEmptyLog(ctx, p)
 }
 
-// openEmptyLog begins an empty log in place of one that was set aside. The caller holds Set.applying.
+// openEmptyLog begins an empty log in place of one that was quarantined. The caller holds
+// Set.applying.
 func (s *Set) openEmptyLog(ctx context.Context, p *Partition) {
 	r := p.openRequest()
 	r.New, r.MarkIfCreated = true, incomplete.Rebuilding

@@ -55,7 +55,7 @@ func TestOldLogOfRebuildSurvivesReplayOfEarlierImages(t *testing.T) {
 	}
 }
 
-// The old log has known of a loss in epoch 3, and its copy is in sync.
+// The old log knows of a loss in epoch 3, and the rebuilt log is in sync.
 func TestOldLogOfRebuildIsKeptOnlyIfItMayBeTheLastCopy(t *testing.T) {
 	for name, c := range map[string]struct {
 		inherits      int32
@@ -90,7 +90,7 @@ func TestOldLogOfRebuildIsKeptOnlyIfItMayBeTheLastCopy(t *testing.T) {
 	}
 }
 
-// Compacted replicas are compared by their table at read_committed, in bounded memory.
+// Compacted replicas are compared by the last committed value of each key, in bounded memory.
 func TestCompactedLogsAreComparedInParts(t *testing.T) {
 	const keys = compactedKeys
 	abort := batch.EndTxnMarker(batch.Marker{ProducerID: 7, Timestamp: testTime.UnixMilli()})
@@ -177,12 +177,12 @@ func compactedReplica(t *testing.T, id uuid.UUID, tail []byte, replicas ...metad
 	return s, p
 }
 
-// compactedPair is a follower that compares its table with a leader's.
+// compactedPair is a follower that compares its compacted log with a leader's.
 type compactedPair struct {
 	t      *testing.T
 	p      *Partition
 	tables *CompactedComparer
-	change func(KeyChecksumRequest, *KeyChecksumResponse) // alters the leader's answers
+	change func(KeyChecksumRequest, *KeyChecksumResponse) // alters the leader's responses
 	reads  int
 }
 

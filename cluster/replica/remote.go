@@ -26,16 +26,16 @@ type Remote interface {
 	// State returns the leader epochs and producer state that a log needs to continue at the
 	// archive's end.
 	State(ctx context.Context, id metadata.PartitionID, at metadata.ArchivePointer) (RemoteState, error)
-	// HasNewerCatalog reports whether the store has a catalog of the partition that `kctl store claim` might
-	// adopt in place of the catalog that the given pointer names.
+	// HasNewerCatalog reports whether the store has a catalog of the partition that `kctl store
+	// claim` might adopt in place of the catalog that the given pointer refers to.
 	HasNewerCatalog(ctx context.Context, id metadata.PartitionID, than metadata.ArchivePointer) (bool, error)
 	// Batches passes whole batches to f, beginning with the batch that holds the offset from, up to
 	// the archive's end.
 	Batches(ctx context.Context, id metadata.PartitionID, at metadata.ArchivePointer, from int64, f func([]byte) error) error
 }
 
-// RemoteLog names a partition in one leader epoch. Records that were cached in another epoch must
-// not be served, because a mirror that starts its copy over has other records at the same offsets.
+// RemoteLog identifies a partition in one leader epoch. Records that were cached in another epoch
+// must not be served, because a mirror that starts over has different records at the same offsets.
 type RemoteLog struct {
 	metadata.PartitionID
 	Epoch metadata.LeaderEpoch
@@ -53,7 +53,7 @@ type RemoteRead struct {
 	ReadCommitted bool // the reader needs the aborted transactions
 }
 
-// RemoteResult is the answer to a RemoteRead.
+// RemoteResult is the result of a RemoteRead.
 type RemoteResult struct {
 	// Pending, if set, is done when the read should be repeated. The other fields are then empty.
 	Pending context.Context
@@ -61,11 +61,13 @@ type RemoteResult struct {
 	// From, compaction has left nothing between the two.
 	Slice commitlog.Slice
 	End   int64
-	// Aborted has the transactions that overlap Slice and were aborted below AbortedBelow. For a committed
-	// read, AbortedBelow is at least LocalStart. It is math.MaxInt64 if there can be no others.
+	// Aborted holds the transactions that overlap Slice and were aborted below AbortedBelow. For
+	// read_committed, AbortedBelow is at least LocalStart. It is math.MaxInt64 if there can be no
+	// others.
 	Aborted      []files.AbortedTxn
 	AbortedBelow int64
-	// Lost comes with an error, and says that the store answers, but an object is missing or damaged.
+	// Lost is set together with an error if the store responds, but an object is missing or
+	// corrupt.
 	Lost bool
 }
 

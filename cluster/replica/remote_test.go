@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// scriptedRemote answers as its test says.
+// scriptedRemote returns the results that the test has configured.
 type scriptedRemote struct {
 	Remote
 	read   func(RemoteRead) (RemoteResult, error)
@@ -53,7 +53,7 @@ func newTieredPartition(t *testing.T) *tieredPartition {
 	return b
 }
 
-// archiveBelow stands in for local retention.
+// archiveBelow simulates local retention.
 func (b *tieredPartition) archiveBelow(end int64, producers *producer.State) {
 	err := commitlog.RestartAfterArchive(b.log, 5, commitlog.ArchivedState{
 		End: end, Epochs: []files.EpochStart{{Epoch: 5}}, Producers: producer.EncodeSnapshot(producers),
@@ -63,7 +63,7 @@ func (b *tieredPartition) archiveBelow(end int64, producers *producer.State) {
 	}
 }
 
-// loaded is the archive's answer with the first batch.
+// loaded returns the archive's result with the first batch.
 func (b *tieredPartition) loaded(through int64, aborted ...files.AbortedTxn) (RemoteResult, error) {
 	slice := commitlog.MemorySlice(new([]byte(b.first)), 0, len(b.first))
 	return RemoteResult{Slice: slice, End: 1, AbortedBelow: through, Aborted: aborted}, nil

@@ -9,14 +9,14 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// RemovedReplicas records which of this broker's replicas were moved or deleted while it was down. It
-// learns that as the broker replays the metadata log at its start. An image only shows that a log
-// is not assigned here, which is also true of the last copy of a topic that a recovery of the
-// metadata has forgotten, or that an import has left out. So a log counts as moved or deleted only
-// if this process has applied that very change.
+// RemovedReplicas records which of this broker's replicas were reassigned or deleted while it was
+// down. It learns that as the broker replays the metadata log at startup. An image only shows that
+// a log is not assigned to this broker. That is also true of the last copy of a topic that was lost
+// in a metadata rollback, or that an import has left out. A log therefore counts as reassigned or
+// deleted only if this process has applied that very change.
 //
-// Nothing is stored on disk. After a restart, nothing explains the stray logs that remain, so they
-// are not deleted early.
+// Nothing is stored on disk. After a restart, the broker no longer knows why the remaining stray
+// logs were quarantined, so they are not deleted early.
 type RemovedReplicas struct {
 	self metadata.BrokerID
 	mu   struct {
@@ -24,13 +24,13 @@ type RemovedReplicas struct {
 		deleted    map[uuid.UUID]bool
 		reassigned map[metadata.PartitionID]replication.ReassignmentKind
 		// current is set once the broker has caught up with the metadata log. From then on the Set
-		// itself sees each replica that is moved or deleted.
+		// itself sees each replica that is reassigned or deleted.
 		current bool
 	}
 }
 
-// reassignmentKindOf judges a change that takes a replica from self. The unfinished copy of a cancelled
-// move is not worth keeping.
+// reassignmentKindOf classifies a change that removes the replica of the broker self. The
+// unfinished replica of a cancelled reassignment is not worth keeping.
 func reassignmentKindOf(self metadata.BrokerID, before, after *metadata.Partition) replication.ReassignmentKind {
 	if leavesUncheckedReplica(before, after) && hadReplica(before, self) {
 		return replication.ReassignedUnchecked
@@ -42,7 +42,7 @@ func leavesUncheckedReplica(before, after *metadata.Partition) bool {
 	return len(before.Replicas) > 1 && len(after.Replicas) == 1 && hadReplica(before, after.Replicas[0])
 }
 
-// hadReplica reports whether a broker had a replica before any move that is running.
+// hadReplica reports whether a broker had a replica before any reassignment that is in progress.
 func hadReplica(m *metadata.Partition, id metadata.BrokerID) bool {
 	return slices.Contains(m.Replicas, id) && !slices.Contains(m.Adding, id)
 }
@@ -54,8 +54,8 @@ func NewRemovedReplicas(self metadata.BrokerID) *RemovedReplicas {
 	return d
 }
 
-// Observe records the topics that changes delete, and the replicas that they move off this broker.
-// Pass it as quorum.Options.OnTopics.
+// Observe records the topics that the changes delete, and the replicas that they reassign away from
+// this broker. Pass it as quorum.Options.OnTopics.
 func (d *RemovedReplicas) Observe(changes []metadata.TopicChange) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -9,23 +9,23 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Each replica carries out a metadata.Rewind once, and notes that in an empty file. Every copied
-// log has such a file from the start of its copy, so a file of an earlier epoch proves that a
-// rewind is due. No file at all proves nothing: it may be lost, or the replica may have been away
-// since before the copy began. Such a log is never truncated when it is opened.
+// Each replica applies a metadata.Rewind once, and records that with an empty marker file. Every
+// ingesting log has such a file from the start of its ingest, so a file of an earlier epoch shows
+// that a rewind is due. A missing file is inconclusive: it may have been lost, or the replica may
+// have been down since before the ingest began. Such a log is never truncated when it is opened.
 //
-// A rewind leaves only the leader eligible, and the other replicas carry it out before they follow
-// again. So a log without the file keeps its records if the partition depends on it. Any other goes
-// offline, leaves the ISR, and is set aside and copied again as in rebuild.go.
+// A rewind leaves only the leader eligible, and the other replicas apply it before they fetch
+// again. A log without the file therefore keeps its records if the partition depends on it. Any
+// other such log goes offline, leaves the ISR, and is quarantined and rebuilt as in rebuild.go.
 
-// beforeAnyRewind is the leader epoch in the file of an existing log that becomes a copy. The start
-// of the copy and a rewind both raise the epoch, so every rewind has a higher one.
+// beforeAnyRewind is the leader epoch in the marker file of an existing log that begins to ingest.
+// The start of the ingest and a rewind both raise the epoch, so every rewind has a higher one.
 const beforeAnyRewind metadata.LeaderEpoch = 1
 
 var errRewindUnknown = errors.New("this replica may have missed a truncation of the partition, so its log will be " +
 	"replicated again from the leader")
 
-// rewind carries out m.Rewind, which is new to p. If that fails, the partition goes offline.
+// rewind applies m.Rewind, which is new to p. If that fails, the partition goes offline.
 func (s *Set) rewind(p *Partition, m metadata.Partition) {
 	r := commitlog.Rewind{Epoch: int32(m.Rewind.Epoch), Previous: int32(m.Rewind.Previous), To: m.Rewind.To}
 	justOpened := p.role.Load() == &noRole
@@ -47,7 +47,7 @@ func (s *Set) rewind(p *Partition, m metadata.Partition) {
 	} else if before >= 0 {
 		p.readable.Store(p.appended.Load())
 		p.savedStart.Store(min(p.savedStart.Load(), p.log.Start()))
-		if d := p.differs.Load(); d != nil && d.From >= p.log.End() { // what differed is gone
+		if d := p.differs.Load(); d != nil && d.From >= p.log.End() { // the differing records are gone
 			p.differs.CompareAndSwap(d, nil)
 		}
 		s.logger.Warn("truncated the log, because the mirrored or restored partition was rewound or the topic was recreated",
@@ -55,8 +55,8 @@ func (s *Set) rewind(p *Partition, m metadata.Partition) {
 	}
 }
 
-// checkRewindKnown returns errRewindUnknown for a log that may or may not have carried out r. If
-// the partition depends on such a log, it counts as rewound instead.
+// checkRewindKnown returns errRewindUnknown for a log that may or may not have applied r. If the
+// partition depends on such a log, it counts as rewound instead.
 func (s *Set) checkRewindKnown(p *Partition, m *metadata.Partition, r commitlog.Rewind) error {
 	switch unknown, err := p.log.RewindUnconfirmed(r); {
 	case !unknown:
@@ -84,7 +84,7 @@ func dependsOn(m *metadata.Partition, id metadata.BrokerID) bool {
 
 func (r *role) isRewindUnknown() bool { return errors.Is(r.err, errRewindUnknown) }
 
-// rebuildUnrewoundLog sets aside a log that has failed with errRewindUnknown, and begins an empty
+// rebuildUnrewoundLog quarantines a log that has failed with errRewindUnknown, and begins an empty
 // one.
 func (s *Set) rebuildUnrewoundLog(ctx context.Context, p *Partition) {
 	s.applying.Lock()

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// loseRewoundFile removes the file with which the only log here notes its rewinds.
+// loseRewoundFile removes the marker file in which the broker's only log records its rewinds.
 func (s *ingestBroker) loseRewoundFile() {
 	s.t.Helper()
 	found := s.dirs.FoundLogs()[0]

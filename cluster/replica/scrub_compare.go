@@ -11,12 +11,13 @@ import (
 )
 
 // Replicas can differ although every batch has a valid checksum, after a bug or an unclean
-// election. To find that, a follower takes the checksum of each range of offsets that its scrubber
-// has read anyway, and asks the leader for the checksum of the same range.
+// election. To detect that, a follower computes the checksum of each range of offsets that its
+// scrubber has read anyway, and asks the leader for the checksum of the same range.
 //
-// A difference counts only if it is still there after a pause, since the follower may be about to
-// truncate the range. Either replica may be the right one, so a difference is only reported, and
-// never repaired. Compacted logs differ in their bytes by design; scrub_compare_compacted.go compares those.
+// A difference counts only if it is still there after a delay, because the follower may be about to
+// truncate the range. Either replica may be the correct one, so a difference is only reported, and
+// never repaired. Compacted logs differ in their bytes by design; scrub_compare_compacted.go
+// compares those.
 
 // ChecksumRequest asks a leader for the checksum of a range of offsets below its high watermark.
 type ChecksumRequest struct {
@@ -26,7 +27,7 @@ type ChecksumRequest struct {
 	From, To  int64
 }
 
-// Difference is a range of offsets in which a follower has other batches than its leader.
+// Difference is a range of offsets in which a follower's batches differ from its leader's.
 type Difference struct {
 	From, To int64
 	Leader   metadata.BrokerID
@@ -39,9 +40,9 @@ const (
 	recheckDelay = 2 * time.Second
 )
 
-// CompareWithLeader checks a range of a log against the leader's. storage.DirsOptions.OnVerified calls it. If
-// the leader does not respond, or has deleted or compacted the range, the range is skipped until
-// the scrubber's next pass.
+// CompareWithLeader checks a range of a log against the leader's. storage.DirsOptions.OnVerified
+// calls it. If the leader does not respond, or has deleted or compacted the range, the range is
+// skipped until the scrubber's next pass.
 func (s *Set) CompareWithLeader(ctx context.Context, l *commitlog.Log, mine commitlog.RangeChecksum) {
 	tp := l.TopicPartition()
 	t, ok := s.byName.get(tp.Topic)
@@ -98,8 +99,9 @@ func (s *Set) matchesLeaderChecksum(ctx context.Context, p *Partition, mine comm
 	return &ok, leader
 }
 
-// RangeChecksum returns the checksum of a range of the leader's log, for a follower's Compare. For a
-// compacted topic it returns a Sum without Whole, which the follower skips.
+// RangeChecksum returns the checksum of a range of the leader's log, for a follower's
+// CompareWithLeader. For a compacted topic it returns a commitlog.RangeChecksum without Whole, which the
+// follower skips.
 //
 // Errors: *NotLeaderError in another leader epoch, those of Get and commitlog.Log.Checksum.
 func (s *Set) RangeChecksum(ctx context.Context, q ChecksumRequest) (commitlog.RangeChecksum, error) {

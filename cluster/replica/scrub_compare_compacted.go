@@ -15,15 +15,16 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Replicas of a compacted log have different bytes, because each is compacted by itself. So an
-// in-sync follower compares the log's table instead. The table is what a read_committed consumer
-// would end up with: the last value of each key, and the transactions that are still open. That
-// finds the replicas which missed tombstones or markers under an earlier release.
+// Replicas of a compacted log have different bytes, because each is compacted independently. An
+// in-sync follower therefore compares the log's key-value view (commitlog.KeyValueView) instead. That is
+// the state that a read_committed consumer would end up with: the last value of each key, and the
+// transactions that are still open. The comparison finds replicas that missed tombstones or markers
+// under an older release.
 //
-// The follower opens its table first, and asks the leader for a checksum over the same offsets; see
-// CompactedComparer.HandleRequest. If the keys do not fit into memory, only one part of them is compared, and
-// another the next time, because each part costs a read of the whole log. As in scrub_compare.go, a
-// difference is only reported.
+// The follower opens its view first, and asks the leader for a checksum over the same offsets; see
+// CompactedComparer.HandleRequest. If the keys do not fit into memory, only one part of them is
+// compared, and another the next time, because each part costs a read of the whole log. As in
+// scrub_compare.go, a difference is only reported.
 
 // CompactedComparerOptions configure the comparison of compacted logs. The zero value disables it.
 type CompactedComparerOptions struct {
@@ -38,14 +39,14 @@ const (
 	maxComparisonKeyBytes = 32 << 20 // 1.25 million keys
 	// comparisonCheckInterval is how often a follower checks whether any comparison is due.
 	comparisonCheckInterval = time.Minute
-	// maxPartTries limits the parts that one comparison tries. The first one fits, unless the
-	// leader has far more keys.
+	// maxPartTries limits the number of parts that one comparison tries. The first part fits into
+	// memory, unless the leader has far more keys than the follower.
 	maxPartTries = 6
 )
 
-// CompactedComparer compares the compacted logs that this broker follows with those of their leaders, and
-// answers the same requests from its own followers. Each of these two tasks reads one log at a
-// time.
+// CompactedComparer compares the compacted logs that this broker follows with those of their
+// leaders, and handles the same requests from its own followers. Each of these two tasks reads one
+// log at a time.
 type CompactedComparer struct {
 	set *Set
 	o   CompactedComparerOptions
@@ -57,14 +58,15 @@ type CompactedComparer struct {
 type comparison struct {
 	epoch      metadata.LeaderEpoch
 	at         time.Time
-	interval   time.Duration          // until the next one
-	failures   int                    // in a row
+	interval   time.Duration          // until the next comparison
+	failures   int                    // consecutive failures
 	round      uint32                 // chooses the next part
 	part       commitlog.KeyValuePart // the keys that were last compared
 	difference *Difference            // nil if they were equal
 }
 
-// NewCompactedComparer returns a CompactedComparer for the replicas of s. It starts no goroutine; call Run.
+// NewCompactedComparer returns a CompactedComparer for the replicas of s. It starts no goroutine;
+// call Run.
 func NewCompactedComparer(s *Set, o CompactedComparerOptions) *CompactedComparer {
 	setDefault(&o.Interval, 7*24*time.Hour)
 	o.keyBytes = cmp.Or(o.keyBytes, maxComparisonKeyBytes)
@@ -73,7 +75,7 @@ func NewCompactedComparer(s *Set, o CompactedComparerOptions) *CompactedComparer
 	return t
 }
 
-// Run compares this broker's followers and answers the requests of other brokers, until ctx ends.
+// Run compares this broker's followers and handles the requests of other brokers, until ctx ends.
 func (t *CompactedComparer) Run(ctx context.Context) error {
 	var g sync.WaitGroup
 	defer g.Wait()
@@ -146,9 +148,10 @@ func (p *Partition) isCompacted() bool {
 	return p.log.Size() > 0 && (p.Settings().Log.Compact || removedBelow > 0)
 }
 
-// compareFittingPart compares the last values of all keys with the leader's, or of one part if they
-// do not fit into memory. A part that has differed is compared again, since no other can show that
-// it is mended. A difference counts only if a second comparison finds it too.
+// compareFittingPart compares the last values of all keys with the leader's, or those of one part
+// of the keys if they do not fit into memory. A part that has differed is compared again, because
+// no other part can show that it has been repaired. A difference counts only if a second comparison
+// finds it too.
 func (t *CompactedComparer) compareFittingPart(ctx context.Context, p *Partition, m *metadata.Partition, last comparison,
 ) (commitlog.KeyValuePart, *Difference, error) {
 	part := commitlog.KeyValuePart{Parts: 1}
@@ -258,7 +261,7 @@ func (p *Partition) progressAfterMarkerWait(ctx context.Context, mine, theirs co
 	return mine
 }
 
-// askLeaderChecksum sends a request to the leader, and repeats it for as long as the answer is
+// askLeaderChecksum sends a request to the leader, and repeats it for as long as the outcome is
 // KeyChecksumPending.
 func (t *CompactedComparer) askLeaderChecksum(ctx context.Context, leader metadata.BrokerID, q KeyChecksumRequest) (KeyChecksumResponse, error) {
 	backoff := timeutil.Backoff{First: minBackoff, Max: time.Second}
@@ -275,7 +278,8 @@ func (t *CompactedComparer) askLeaderChecksum(ctx context.Context, leader metada
 	}
 }
 
-// throttle keeps one read of a log as slow as the scrubber, and ends it with ctx.
+// throttle returns a rate limiter that slows one read of a log to the scrubber's rate, and cancels
+// the read when ctx ends.
 func (t *CompactedComparer) throttle(ctx context.Context) func(bytes int64) error {
 	pacer := ratelimit.Limiter{Slack: timeutil.BaseInterval}
 	pacer.SetRate(float64(t.o.BytesPerSecond))

@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// KeyChecksumRequest asks a leader for the checksum of one part of a compacted log's table, which is the
-// last value of each key.
+// KeyChecksumRequest asks a leader for a checksum over the last value of each key in a compacted
+// log, or in one part of its keys.
 type KeyChecksumRequest struct {
 	TopicID   uuid.UUID
 	Partition int32
@@ -21,40 +21,43 @@ type KeyChecksumRequest struct {
 // KeyChecksumResponse is a leader's response to a KeyChecksumRequest.
 type KeyChecksumResponse struct {
 	Outcome KeyChecksumOutcome
-	// From is the first offset that was compared: that of the request, or the leader's log start if
-	// that is higher. From and Progress are set unless the request is pending or refused.
+	// From is the first offset that was compared: that of the request, or the leader's log start
+	// offset if that is higher. From and Progress are set unless the request is pending or
+	// rejected.
 	From int64
 	commitlog.CommitState
 	Sum commitlog.KeyValueChecksum
 }
 
-// KeyChecksumOutcome says what became of a KeyChecksumRequest. The numbers are sent between brokers.
+// KeyChecksumOutcome is the status of a KeyChecksumRequest. The numeric values are sent between
+// brokers.
 type KeyChecksumOutcome int32
 
 // The outcomes of a KeyChecksumRequest.
 const (
-	KeyChecksumRejected KeyChecksumOutcome = iota // another leadership, a disabled scrubber, or a log that cannot be read
-	KeyChecksumPending                            // ask again
+	KeyChecksumRejected KeyChecksumOutcome = iota // another leader epoch, a disabled scrubber, or an unreadable log
+	KeyChecksumPending                            // repeat the request
 	KeyChecksumReady                              // Sum is set
 	// The part ends above the last stable offset, or below what compaction has reached.
 	KeyChecksumOutOfRange
 )
 
-// keyChecksumJobs holds the followers' requests that this leader is working on or has answered.
+// keyChecksumJobs holds the followers' requests that this leader is working on or has completed.
 type keyChecksumJobs struct {
 	requests chan KeyChecksumRequest // a send does not block while busy is false
 
 	sync.Mutex
 	busy      bool
-	responses map[KeyChecksumRequest]KeyChecksumResponse // results that the followers have not asked for again yet
+	responses map[KeyChecksumRequest]KeyChecksumResponse // results that the followers have not fetched yet
 }
 
-// maxUnfetchedResponses bounds the answers that wait for followers which may have gone.
+// maxUnfetchedResponses bounds the results that are kept for followers, which may never fetch them.
 const maxUnfetchedResponses = 256
 
-// HandleRequest handles a follower's request without blocking, because reading a log can take hours and
-// the connection carries heartbeats too. It starts the work unless another request is being served,
-// and returns KeyChecksumPending. The follower repeats the request until it gets the result.
+// HandleRequest handles a follower's request without blocking, because reading a log can take hours
+// and the connection carries heartbeats too. It starts the work unless another request is being
+// served, and returns KeyChecksumPending. The follower repeats the request until it gets the
+// result.
 func (t *CompactedComparer) HandleRequest(q KeyChecksumRequest) KeyChecksumResponse {
 	if !t.enabled() || q.Part >= q.Parts {
 		return KeyChecksumResponse{Outcome: KeyChecksumRejected}

@@ -42,52 +42,54 @@ type Options struct {
 	Logger       *slog.Logger
 	Failures     *taskhealth.Tracker
 	Registry     prometheus.Registerer // nil: metrics are not registered
-	// SyncedBefore has the topics that the previous run stored with SaveSynced, which replaces them
-	// durably; see package durability. If SaveSynced is nil, nothing is stored.
+	// SyncedBefore holds the topics that the previous run stored with SaveSynced. SaveSynced
+	// durably replaces the stored set; see package durability. If it is nil, nothing is stored.
 	SyncedBefore durability.Topics
 	SaveSynced   func(durability.Topics) error
 
 	// The remaining options configure replication. Without Dial nothing is fetched; without ChangeISR no ISR changes.
 
-	// Incarnation returns the id under which this start of the process is registered.
+	// Incarnation returns the id under which this process is registered.
 	Incarnation func() uuid.UUID
 	// Dial opens a connection to another broker's cluster port, for the Kafka requests in
 	// broker.InternalAPIs.
 	Dial func(context.Context, metadata.BrokerID) (net.Conn, error)
 	// ChangeISR proposes ISRs of partitions that this broker leads: cluster.Cluster.ChangeISR.
 	ChangeISR func(context.Context, []controller.ISRChange) []error
-	// Resign gives up the ISR membership and the leadership of partitions whose logs this broker
-	// cannot serve. See cluster.Cluster.Resign.
+	// Resign resigns from the ISR and the leadership of partitions whose logs this broker cannot
+	// serve. See cluster.Cluster.Resign.
 	Resign func(context.Context, []controller.TopicPartition) error
 	// LeaveISR leaves ISRs that are large enough without this broker: cluster.Cluster.LeaveISR.
 	LeaveISR func(context.Context, []controller.TopicPartition) error
-	// TakeOver replaces leaders that lack records: cluster.Cluster.TakeOver.
+	// TakeOver replaces leaders that are missing records: cluster.Cluster.TakeOver.
 	TakeOver func(context.Context, map[controller.TopicPartition]metadata.LeaderEpoch) error
-	// Impaired returns the controller's verdict on brokers and links. With nil, all is well.
+	// Impaired returns the controller's list of impaired brokers and links. If it is nil, nothing
+	// is impaired.
 	Impaired func() *impairment.State
-	// AlterIngests proposes the metadata changes that the leaders of copying partitions need. A
-	// single broker needs it too: if it is nil, no copy can end.
+	// AlterIngests proposes the metadata changes that the leaders of ingesting partitions need. A
+	// single broker needs it too: if it is nil, no ingest can end.
 	AlterIngests func(context.Context, metadata.AlterIngest) error
-	// CountLoss is called for each log that leads although it lacks records. It may be nil.
+	// CountLoss is called for each log that becomes the leader although it is missing records. It
+	// may be nil.
 	CountLoss func()
-	// LeaderChecksum asks a leader for the checksum of a range of a partition; see Set.RangeChecksum. If it is nil,
-	// replicas are not compared.
+	// LeaderChecksum asks a leader for the checksum of a range of a partition; see
+	// Set.RangeChecksum. If it is nil, replicas are not compared.
 	LeaderChecksum func(context.Context, metadata.BrokerID, ChecksumRequest) (commitlog.RangeChecksum, error)
 	// SampleOf calls a leader's Set.Sample. If it is nil, only leader epochs are compared.
 	SampleOf func(context.Context, metadata.BrokerID, SampleRequest) (replication.LogSample, error)
 	// FormerLogEndOf calls a broker's Set.FormerLogEnd. It is nil if there is no other broker.
 	FormerLogEndOf func(context.Context, metadata.BrokerID, FormerEndRequest) (replication.EpochEnd, error)
-	// CheckStrayCoverage asks a leader whether the in-sync replicas have all records of a stray log; see
-	// Set.CheckStrayCoverage. It is nil if there is no other broker.
+	// CheckStrayCoverage asks a leader whether the in-sync replicas have all records of a stray
+	// log; see Set.CheckStrayCoverage. It is nil if there is no other broker.
 	CheckStrayCoverage func(context.Context, metadata.BrokerID, StrayCoverageRequest) (StrayCoverage, error)
-	// RemovedReplicas records which replicas were moved or deleted while this broker was down. If it is
-	// nil, their logs are not deleted before they expire.
+	// RemovedReplicas records which replicas were reassigned or deleted while this broker was down.
+	// If it is nil, their logs are not deleted before they expire.
 	RemovedReplicas *RemovedReplicas
 	// Retain gets the logs of a topic that is no longer in the metadata, after their replicas have
 	// stopped. It may take them out of Dirs. It may be nil.
 	Retain func(topic uuid.UUID, logs []storage.FoundLog)
-	// Lease tells the leaders about process pauses and the controller's confirmations. If it is
-	// nil, no request waits for a confirmation.
+	// Lease reports process pauses and the controller's confirmations to the leaders. If it is nil,
+	// no request waits for a confirmation.
 	Lease  Lease
 	Mono   func() time.Time // for time spans; nil: time.Now
 	MaxLag time.Duration    // replica.lag.time.max.ms; 0: Kafka's default of 30 seconds
@@ -103,13 +105,13 @@ type Options struct {
 }
 
 // Set holds all partitions of which this broker has a replica, and keeps them in line with the
-// metadata image. Nobody sends a broker its roles: Run reads each new image, opens and deletes
-// logs, and tells each partition whether it leads or follows.
+// metadata image. The controller does not send a broker its roles. Instead, Run reads each new
+// image, opens and deletes logs, and makes each partition a leader or a follower.
 //
 // Images are applied one at a time, under the lock applying, while requests find their partitions
 // without a lock. New leaderships are applied first, because producers wait for them. An image is
-// published through Image only when all its roles are in force, so the broker never names itself as
-// the leader of a partition that would refuse writes. A log that cannot be opened takes only its
+// published through Image only when all its roles are in effect, so the broker never reports itself
+// as the leader of a partition that would reject writes. A log that cannot be opened takes only its
 // own partition offline.
 type Set struct {
 	self   metadata.BrokerID
@@ -143,7 +145,7 @@ type Set struct {
 	leaderChecksum func(context.Context, metadata.BrokerID, ChecksumRequest) (commitlog.RangeChecksum, error)
 	sampleOf       func(context.Context, metadata.BrokerID, SampleRequest) (replication.LogSample, error)
 	strays         strayCleaner
-	failureWake    chan struct{}        // wakes the resign loop when a log fails
+	failureWake    chan struct{}        // wakes handleFailedReplicas when a log fails
 	serves         atomic.Bool          // at the last check, some leadership was confirmed
 	applying       struct{ sync.Mutex } // held while partitions are opened, removed or given a role
 
@@ -155,7 +157,7 @@ type Set struct {
 	}
 }
 
-// NewSet makes an empty set. Apply or Run fills it.
+// NewSet returns an empty set. Apply or Run fills it.
 func NewSet(o Options) *Set {
 	s := &Set{
 		self: o.BrokerID, dirs: o.Dirs, static: o.Static, sub: o.Subscribe, ownsStore: o.OwnsStore, logger: o.Logger,
@@ -239,7 +241,7 @@ func (s *Set) rackOf(id metadata.BrokerID) string {
 	return ""
 }
 
-// Run applies the image and its changes, replicates, and watches over the followers, until ctx ends.
+// Run applies the image and its changes, replicates, and monitors the followers, until ctx ends.
 func (s *Set) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var g sync.WaitGroup
@@ -301,7 +303,7 @@ func (s *Set) applyImages(ctx context.Context) error {
 	}
 }
 
-// Image returns the newest image that this set has applied. Metadata requests are answered from it,
+// Image returns the newest image that this set has applied. Metadata requests are served from it,
 // so that no client learns of a leader before that leader accepts writes.
 func (s *Set) Image() *metadata.Image { return s.applied.Load() }
 
@@ -361,8 +363,8 @@ func notOpenError(t *metadata.Topic, partition int32) error {
 	return &NotLeaderError{Leader: m.Leader, Epoch: m.LeaderEpoch}
 }
 
-// OnLogSynced tells the set that a log was synced: waits with karst.durability=fsync may end. It is called by
-// storage.DirsOptions.OnSynced.
+// OnLogSynced notifies the set that a log was synced, which may complete waits with
+// karst.durability=fsync. It is called by storage.DirsOptions.OnSynced.
 func (s *Set) OnLogSynced(l *commitlog.Log) {
 	tp := l.TopicPartition()
 	if t, ok := s.byName.get(tp.Topic); ok {

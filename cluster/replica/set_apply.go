@@ -47,8 +47,8 @@ func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 	})
 }
 
-// FoundIncompleteLogs reports whether Recover has found a log that lacks records which another replica
-// may have.
+// FoundIncompleteLogs reports whether Recover has found a log that is missing records which another
+// replica may have.
 func (s *Set) FoundIncompleteLogs() bool { return s.foundIncomplete }
 
 // Apply brings the set to the state of im. delta is the change since the previous image. The first
@@ -233,7 +233,7 @@ func sameEpochs(a, b *metadata.Partition) bool {
 }
 
 // openLogs opens logs, many at a time. Each partition takes its role as soon as its log is open. If
-// unverified is set, the logs may lack records at their end; see replication.TailState.
+// unverified is set, records may be missing at the end of the logs; see replication.TailState.
 func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []storage.OpenRequest, unverified bool) error {
 	if len(requests) == 0 {
 		return nil
@@ -291,10 +291,10 @@ func (p *Partition) publish(f *fetchers) {
 	f.reportSync(p)
 }
 
-// removeReassignedReplica stops a replica that was moved to another broker, and deletes its log in the
-// background. If this broker was fenced meanwhile, an operator may have given the replica up
-// although it was the last copy. The log is then only set aside, and so it is after a move that
-// leaves one unchecked replica.
+// removeReassignedReplica stops a replica that was reassigned to another broker, and deletes its
+// log in the background. If this broker was fenced meanwhile, an operator may have abandoned the
+// replica although it was the last copy. The log is then only quarantined. The same applies after a
+// reassignment that leaves a single replica which has not been checked for corruption.
 func (s *Set) removeReassignedReplica(im *metadata.Image, t *topic, index int32, m metadata.Partition) {
 	p := t.partition(index)
 	if p == nil {

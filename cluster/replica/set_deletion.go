@@ -52,7 +52,7 @@ func (s *Set) retainFound(im *metadata.Image) {
 	}
 }
 
-// CheckReadable returns an *UndeletingError while an undelete is copying the partition. Consumers
+// CheckReadable returns an *UndeletingError while an undelete is restoring the partition. Consumers
 // may still be running then. If they saw the incomplete log, they would reset their positions.
 func (p *Partition) CheckReadable() error { return p.checkReadable(p.role.Load()) }
 

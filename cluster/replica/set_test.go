@@ -22,7 +22,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// testBroker is a Set over a disk in memory, with an image that the test changes.
+// testBroker is a Set on an in-memory disk, with an image that the test changes.
 type testBroker struct {
 	*Set
 	t  testing.TB
@@ -48,7 +48,8 @@ func (s *testBroker) start() {
 	s.Set = NewSet(Options{BrokerID: 1, Dirs: dirs, Static: replicatest.CacheDurabilitySettings(), Logger: slog.New(slog.DiscardHandler)})
 }
 
-// restart stops cleanly and starts again with the same image, in which the broker is registered anew.
+// restart shuts down cleanly and starts again with the same image, in which the broker is
+// registered again.
 func (s *testBroker) restart() {
 	s.t.Helper()
 	if err := s.dirs.Close(); err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Settings is a topic's configuration as it is in force. It is parsed once and shared by all
-// partitions of the topic. A change replaces it with a new Settings.
+// Settings is a topic's effective configuration. It is parsed once and shared by all partitions of
+// the topic. A change replaces it with a new Settings.
 type Settings struct {
 	Topic config.TopicConfig
 	Log   commitlog.Config
@@ -26,7 +26,8 @@ type Settings struct {
 	ownMaxBytes bool // max.message.bytes is set on the topic itself
 }
 
-// Layers returns the layers of settings that the image and the brokers' configurations give a topic.
+// Layers returns the layers of settings that apply to a topic, from the image and from the brokers'
+// configurations.
 func (s *Set) Layers(im *metadata.Image, topic string) config.Layers {
 	l := s.peerDefaults.Get().Layers(im, s.self, s.static)
 	l.Topic = im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
@@ -72,7 +73,7 @@ func newSettings(c *config.TopicConfig, producerExpiry time.Duration) *Settings 
 }
 
 // reconfigure replaces the settings of the topics that the changed resources affect. The new
-// settings apply at once to the logs and to the validation of batches.
+// settings apply immediately to the logs and to the validation of batches.
 func (s *Set) reconfigure(im *metadata.Image, changed []metadata.Resource) {
 	if slices.ContainsFunc(changed, func(r metadata.Resource) bool { return r.Type == metadata.ResourceBroker }) {
 		s.applyThrottleRates(im)

@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// TestTopicSettingsReachTheLog: what a topic's setting says is what its log and its rules are told. What they do with it
-// is tested with them.
+// A topic's settings reach its log configuration and its batch rules. Their effects are tested in
+// the packages that implement them.
 func TestTopicSettingsReachTheLog(t *testing.T) {
 	for _, tt := range []struct {
 		name, value string

@@ -7,14 +7,15 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// TopicStats is the state of a topic on this broker. Brokers exchange it, so its fields keep their names.
+// TopicStats is the state of a topic on this broker. Brokers send it to each other in gob encoding,
+// so its fields must not be renamed.
 type TopicStats struct {
 	Traffic
 	MinISR int        // min.insync.replicas, or 0 if it is not set
 	Logs   []LogStats // ordered by partition; offline replicas are left out
 }
 
-// Traffic counts what clients have done since this broker opened the topic.
+// Traffic counts the client traffic of a topic since this broker opened it.
 type Traffic struct {
 	BytesIn, BytesOut, RecordsIn int64
 	Appends, Reads               int64
@@ -101,11 +102,11 @@ func appendStats(logs []LogStats, p *Partition) []LogStats {
 	return append(logs, l)
 }
 
-// throttledFor is how long a consumer counts as throttled after its last fetch that was held back.
+// throttledFor is how long a consumer counts as throttled after its last delayed fetch.
 const throttledFor = 5 * time.Second
 
 // throttledRead is the highest offset at which karst.replay.bytes.per.second has recently slowed a
-// consumer. A fetch does not name its consumer group. But any group at that offset or below has
+// consumer. A fetch does not identify its consumer group. But any group at that offset or below has
 // records to read that are at least as old, so the limit applies to it too.
 type throttledRead struct {
 	offset int64

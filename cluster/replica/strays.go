@@ -18,29 +18,31 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// This file gathers the facts about the logs that are set aside, and carries out replication.DecideStrayRetention.
+// This file gathers information about stray logs, and executes the decisions of
+// replication.DecideStrayRetention.
 
 const (
 	minStrayBackoff = 250 * time.Millisecond
 	maxStrayBackoff = 10 * time.Second
 )
 
-// QuarantineStrays renames the logs on disk that the metadata does not assign to this broker. It is
-// to be called once, after the set has applied an image that is known to be current
-// (quorum.Barrier): a stale image would treat the logs of newer topics as strays.
+// QuarantineStrays turns the logs on disk that the metadata does not assign to this broker into
+// stray logs. Call it once, after the set has applied an image that is known to be current
+// (quorum.Barrier): with a stale image, it would quarantine the logs of newer topics.
 func (s *Set) QuarantineStrays() error {
-	s.applying.Lock() // a newer image could assign a log that is about to be set aside
+	s.applying.Lock() // a newer image could assign a log that is about to be quarantined
 	defer s.applying.Unlock()
 	var strays []files.TopicPartition
 	im := s.Image()
 	for _, f := range s.dirs.FoundLogs() {
 		t, ok := im.Topic(f.Topic)
-		// An earlier release did not import the share state.
+		// An import by an older release leaves Kafka's share state topic on disk without adding it
+		// to the metadata.
 		if metadata.IsKafkaOnlyInternal(f.Topic) || !ok && f.Topic == metadata.ShareStateTopic {
 			continue
 		}
 		if ok && int(f.Partition) < len(t.Partitions) && slices.Contains(t.Partitions[f.Partition].Replicas, s.self) {
-			continue // a log with another topic id was set aside when the topic was opened
+			continue // a log with another topic id was quarantined when the topic was opened
 		}
 		s.logger.Warn("found a log for an unknown partition; keeping it as a stray log",
 			"topic", f.Topic, "partition", f.Partition, "dir", f.Dir)
@@ -58,10 +60,10 @@ type StrayCoverageRequest struct {
 	Last      commitlog.EpochEnd // see commitlog.ReadEndOffline
 }
 
-// StrayCoverage is the answer to a StrayCoverageRequest.
+// StrayCoverage is the response to a StrayCoverageRequest.
 type StrayCoverage = replication.StrayCoverage
 
-// The answers to a StrayCoverageRequest.
+// The responses to a StrayCoverageRequest.
 const (
 	Covered              = replication.Covered
 	CoveragePending      = replication.CoveragePending
@@ -69,8 +71,8 @@ const (
 	CommittedRecordsLost = replication.CommittedRecordsLost
 )
 
-// CheckStrayCoverage tells whether the replicas of a partition that this broker leads have all records of
-// another broker's stray log. Errors: those of ByID and Partition.EndOf.
+// CheckStrayCoverage reports whether the replicas of a partition that this broker leads have all
+// records of another broker's stray log. Errors: those of ByID and Partition.EndOf.
 func (s *Set) CheckStrayCoverage(q StrayCoverageRequest) (StrayCoverage, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {
@@ -98,18 +100,19 @@ func (s *Set) CheckStrayCoverage(q StrayCoverageRequest) (StrayCoverage, error) 
 	return Covered, nil
 }
 
-// predatesRewind reports whether the leader epochs of a log may be those of other records by now.
+// predatesRewind reports whether a log is from before a rewind, so that its leader epochs may now
+// belong to other records.
 func predatesRewind(m *metadata.Partition, last commitlog.EpochEnd) bool {
 	return metadata.LeaderEpoch(last.Epoch) < m.Rewind.Epoch && m.Rewind != metadata.Rewind{}
 }
 
-// Stray is a log that was set aside, with the reason why it has not been deleted.
+// Stray is a stray log, with the reason why it has not been deleted.
 type Stray struct {
 	storage.StrayLog
 	Reason string // a full clause
 }
 
-// Strays lists the logs that are set aside. It reads the disk.
+// Strays lists this broker's stray logs. It reads the disk.
 func (s *Set) Strays() (all []Stray) {
 	im := s.Image()
 	for _, stray := range s.dirs.Strays() {
@@ -125,12 +128,12 @@ func (s *Set) Strays() (all []Stray) {
 	return all
 }
 
-// strayCleaner deletes the stray logs that are provably not needed.
+// strayCleaner deletes the stray logs that are known not to be needed.
 type strayCleaner struct {
 	set           *Set
 	removed       *RemovedReplicas
 	checkCoverage func(context.Context, metadata.BrokerID, StrayCoverageRequest) (StrayCoverage, error)
-	more          chan struct{} // signalled when a fate may have changed
+	more          chan struct{} // signalled when a retention decision may have changed
 	mu            struct {
 		sync.Mutex
 		statuses map[string]strayStatus // by the path of the stray log
@@ -155,8 +158,8 @@ func (j *strayCleaner) statusOf(path string) strayStatus {
 	return j.mu.statuses[path]
 }
 
-// run checks the strays whenever more is signalled, and again with a backoff while any verdict is
-// not final.
+// run checks the stray logs whenever more is signalled, and again with a backoff while any decision
+// is not final.
 func (j *strayCleaner) run(ctx context.Context) {
 	var again <-chan time.Time
 	backoff := timeutil.Backoff{First: minStrayBackoff, Max: maxStrayBackoff}
@@ -191,7 +194,8 @@ func (j *strayCleaner) checkAll(ctx context.Context) (open bool) {
 	return open
 }
 
-// infoOf returns what is known about a stray without reading it or asking its leader.
+// infoOf returns what is known about a stray log without reading it or asking the partition's
+// leader.
 func (j *strayCleaner) infoOf(im *metadata.Image, stray storage.StrayLog) replication.StrayInfo {
 	info := replication.StrayInfo{
 		Broker: j.set.self, HasKeepFile: stray.HasKeepFile, ServedInThisRun: stray.ActiveThisRun, RebuildIndex: stray.RebuildIndex,
@@ -206,7 +210,8 @@ func (j *strayCleaner) infoOf(im *metadata.Image, stray storage.StrayLog) replic
 	return info
 }
 
-// checkStray carries out a stray's fate. last is that of its previous verdict.
+// checkStray decides a stray log's retention, and executes the decision. last comes from the log's
+// previous strayStatus.
 func (j *strayCleaner) checkStray(ctx context.Context, stray storage.StrayLog, last *commitlog.EpochEnd) strayStatus {
 	im := j.set.Image()
 	info := j.infoOf(im, stray)
@@ -231,8 +236,9 @@ func (j *strayCleaner) checkStray(ctx context.Context, stray storage.StrayLog, l
 	return strayStatus{reason: reason, final: retention != replication.StrayPending && retention != replication.StrayAskLeader, last: last}
 }
 
-// fetchCoverage adds the leader's answer to the facts. If that reveals a loss, all strays of the
-// partition are kept. It reads the stray's end unless last has it, and returns that.
+// fetchCoverage asks the leader whether it has the stray log's records, and sets info.Coverage. If
+// that reveals a loss, all stray logs of the partition are kept. It reads the stray log's end
+// unless last already holds it, and returns that end.
 func (j *strayCleaner) fetchCoverage(ctx context.Context, im *metadata.Image, stray storage.StrayLog,
 	last *commitlog.EpochEnd, info *replication.StrayInfo,
 ) (*commitlog.EpochEnd, error) {
@@ -258,8 +264,8 @@ func (j *strayCleaner) fetchCoverage(ctx context.Context, im *metadata.Image, st
 	return last, err
 }
 
-// compare asks the leader about all records of a stray, and if it lacks some, about the committed
-// ones.
+// compare asks the leader about all records of a stray log, and if the leader is missing some,
+// about the committed ones.
 func (j *strayCleaner) compare(ctx context.Context, m *metadata.Partition, stray storage.StrayLog, last commitlog.EpochEnd,
 ) (StrayCoverage, error) {
 	coverage, err := j.askLeader(ctx, m.Leader, StrayCoverageRequest{stray.TopicID, stray.Partition, last})
@@ -277,7 +283,7 @@ func (j *strayCleaner) compare(ctx context.Context, m *metadata.Partition, stray
 }
 
 func (j *strayCleaner) reportLoss(stray storage.StrayLog, end int64) error {
-	if stray.RebuildIndex > 0 { // the leader has told of it
+	if stray.RebuildIndex > 0 { // the leader has already reported the loss
 		return nil
 	}
 	return j.set.dirs.ReportStrayLoss(stray, incomplete.Loss{

@@ -29,8 +29,8 @@ func (h hook) Handle(context.Context, slog.Record) error {
 // Enabled is part of slog.Handler.
 func (hook) Enabled(context.Context, slog.Level) bool { return true }
 
-// TestPartitionAssignedAgainIsNotAStray: a broker that starts sets a log aside that it has no part in any more, and is given
-// the partition again in the same moment.
+// A starting broker quarantines a log that is no longer assigned to it, and is assigned the
+// partition again at the same moment.
 func TestPartitionAssignedAgainIsNotAStray(t *testing.T) {
 	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
@@ -59,7 +59,7 @@ func TestPartitionAssignedAgainIsNotAStray(t *testing.T) {
 			applied <- s.Apply(context.Background(), im, delta)
 		}()
 		<-begun
-		for end := time.Now().Add(100 * time.Millisecond); s.Image() != im && time.Now().Before(end); { // it has to wait until the log is set aside
+		for end := time.Now().Add(100 * time.Millisecond); s.Image() != im && time.Now().Before(end); { // it has to wait until the log is quarantined
 			time.Sleep(time.Millisecond)
 		}
 	}})
@@ -95,7 +95,8 @@ func TestStrayIsCoveredOnlyIfPrefixOfLeaderLog(t *testing.T) {
 	}
 }
 
-// reassignWhileFenced moves the only replica of the topic t to broker 2, and returns the topic's id.
+// reassignWhileFenced reassigns the only replica of the topic t to broker 2, and returns the
+// topic's id.
 func reassignWhileFenced(t *testing.T, s *testBroker) uuid.UUID {
 	s.register()
 	id := s.topic("t", 1, nil)
@@ -174,7 +175,7 @@ func TestReassignmentToOneUncheckedReplicaKeepsOldLogs(t *testing.T) {
 			t.Errorf("after a move to %v, the strays are %+v", c.after, strays)
 		}
 	}
-	for _, adding := range []ids{{1}, {2}} { // a cancelled move, and one that has copied
+	for _, adding := range []ids{{1}, {2}} { // a cancelled reassignment, and one that has replicated the log
 		before := &metadata.Partition{Replicas: ids{1, 2}, Adding: adding}
 		if reassignmentKindOf(1, before, &metadata.Partition{Replicas: ids{2}}) != replication.Reassigned {
 			t.Errorf("a move that was adding %v keeps the log", adding)

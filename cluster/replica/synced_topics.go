@@ -15,7 +15,7 @@ import (
 const (
 	// syncedTopicsPoll is how often the logs are checked before their topics are stored as synced.
 	syncedTopicsPoll = 10 * time.Millisecond
-	// syncedTopicsRetry is the pause after a failure to store the synced topics.
+	// syncedTopicsRetry is the delay after a failure to store the synced topics.
 	syncedTopicsRetry = time.Second
 )
 
@@ -27,7 +27,7 @@ type syncedTopics struct {
 
 	mu struct {
 		sync.Mutex                   // held while save runs
-		stored     durability.Topics // includes all that this run may have on disk
+		stored     durability.Topics // includes every topic that this run may have stored on disk
 	}
 }
 

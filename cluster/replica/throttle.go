@@ -13,21 +13,21 @@ import (
 
 // Throttles keep a replica that is catching up, usually in a reassignment, from taking the
 // bandwidth that clients need. There are two independent kinds: Kafka's throttled.rate and
-// throttled.replicas settings (KIP-73), and the throttle that belongs to a move (metadata.ReassignmentThrottle).
-// Each kind has one rate limiter for the bytes that this broker sends, and one for those that it
-// fetches.
+// throttled.replicas settings (KIP-73), and the throttle that belongs to a reassignment
+// (metadata.ReassignmentThrottle). Each kind has one rate limiter for the bytes that this broker sends, and one for
+// those that it fetches.
 //
 // ISR members are never delayed, because producers wait for them. A throttle never sleeps on the
 // connection, which other partitions share. The leader leaves the partition out of its responses
-// for a while, and the follower leaves it out of its requests. So a rate holds only on average: a
-// new replica gets its first fetch whole, and the follower waits until the rate has covered it. A
-// throttled follower lets its leader send nothing ahead.
+// for a while, and the follower leaves it out of its requests. A rate therefore holds only on
+// average: a new replica gets its first fetch in full, and the follower then waits until the rate
+// has covered it. A throttled follower does not let its leader send ahead.
 const (
 	throttleBurst    = time.Second
 	minThrottleDelay = 10 * time.Millisecond
 )
 
-// chargeThrottle counts n transferred bytes and returns the pause before the next transfer, or 0.
+// chargeThrottle counts n transferred bytes, and returns the delay before the next transfer, or 0.
 func chargeThrottle(p *ratelimit.Limiter, n int, now time.Time) time.Duration {
 	if delay := p.Take(int64(n), now); delay > 0 {
 		return max(delay, minThrottleDelay)

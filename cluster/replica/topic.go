@@ -15,7 +15,7 @@ type topic struct {
 
 	recordsIn, bytesIn, bytesOut atomic.Int64
 	appends, reads               atomic.Int64
-	replicated                   atomic.Int64 // bytes given to followers
+	replicated                   atomic.Int64 // bytes sent to followers
 }
 
 func newTopic(id uuid.UUID, name string, s *Settings) *topic {

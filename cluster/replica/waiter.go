@@ -9,21 +9,23 @@ import (
 
 // Two kinds of requests wait on a partition: a produce with acks=all waits for the high watermark
 // (CommitWait), and a fetch waits for enough committed bytes (Waiter). Neither blocks a goroutine,
-// so the connection can go on with its next request. The caller owns the wait's memory, and the
+// so the connection can continue with its next request. The caller owns the wait's memory, and the
 // partition only links it into a list under its lock.
 //
-// Each wait ends exactly once. Whoever moves the high watermark or changes the role collects the
-// waits under the lock, and runs their callbacks after releasing it. A fetch counts the bytes that
-// it still needs, so an append wakes it without anybody reading the log again.
+// Each wait ends exactly once. The goroutine that advances the high watermark or changes the role
+// collects the waits under the lock, and runs their callbacks after releasing it. A fetch counts
+// the bytes that it still needs, so an append can wake it without reading the log again.
 
-// CommitWait is one wait until a partition's high watermark has reached End in the given leader epoch: a produce with acks=all. It
-// belongs to the caller, who must not move or reuse it before Done was called or Forget returned true.
+// CommitWait is one wait until a partition's high watermark has reached End in the given leader
+// epoch, as for a produce with acks=all. It belongs to the caller, who must not move or reuse it
+// until Done has been called or Partition.CancelWait has returned true.
 type CommitWait struct {
 	End   int64
 	Epoch metadata.LeaderEpoch
 	Done  Committer
-	// FailOnExpiredLeadership ends the wait with *NotLeaderError when the leadership lapses, too. It is for waits
-	// of clients. A lapsed leadership can be confirmed again, in the same epoch.
+	// FailOnExpiredLeadership makes the wait also fail with *NotLeaderError when the leadership
+	// expires. It is meant for client requests. An expired leadership can be confirmed again, in
+	// the same epoch.
 	FailOnExpiredLeadership bool
 
 	prev, next *CommitWait

@@ -18,7 +18,8 @@ func (c *committed) Committed(_ *CommitWait, err error) {
 	c.err = err
 }
 
-// A list of waits gives back, for any order of insertions and removals, exactly those up to an end, in order.
+// For any order of insertions and removals, a list of waits returns exactly those up to the given
+// end, in order.
 func TestCommitListReturnsWaitsInOffsetOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var l commitList
@@ -78,7 +79,7 @@ func TestWaiterWakesOnceWhenBytesSuffice(t *testing.T) {
 	a, b := &parkedFetch{w: w, seen: 1000}, &parkedFetch{w: w, seen: 0}
 	l.insert(a)
 	l.insert(b)
-	wakeAll(l.collectSatisfied(1000, nil)) // b: 1000 at once
+	wakeAll(l.collectSatisfied(1000, nil)) // b: 1000 in one step
 	if woken != 1 {
 		t.Fatalf("woken %d times", woken)
 	}
@@ -88,7 +89,7 @@ func TestWaiterWakesOnceWhenBytesSuffice(t *testing.T) {
 		t.Errorf("woken %d times by what came later", woken)
 	}
 	w.Arm(100, 2)
-	wakeAll(l.collectSatisfied(5040, nil)) // 40 from each of two spots
+	wakeAll(l.collectSatisfied(5040, nil)) // 40 from each of two partitions
 	if woken != 1 {
 		t.Errorf("woken by 80 of 100 bytes")
 	}

@@ -41,7 +41,8 @@ func TestLeaderLogMustMatchArchive(t *testing.T) {
 	}
 }
 
-// The leader's start has passed the archive, which begins anew. A follower's start is still lower.
+// The leader's log start offset has passed the archive, so a new archive is started. A follower's
+// log start offset is still lower.
 func TestArchiveWithoutLastEpochIsMatchedByEndOffset(t *testing.T) {
 	anew := ArchivedRange{Start: 100, End: 100, LastEpoch: -1}
 	epochAt := func(int64) metadata.LeaderEpoch { return 3 }

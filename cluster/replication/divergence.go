@@ -6,16 +6,16 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// When a follower's log diverges, the leader detects it in findDivergence and returns the end of the last epoch that
-// both may share. Follower.HandleResponse then picks the offset with divergencePoint, and checkTruncation may refuse it.
-// Package replica truncates the log, in fetcher_response.go.
+// When a follower's log diverges, the leader detects it in findDivergence and returns the end of
+// the last epoch that both logs may share. Follower.HandleResponse then picks the truncation offset
+// with divergencePoint, and checkTruncation may reject it. Package replica performs the truncation.
 
 // findDivergence checks the end of a follower's log against the leader's log.
 func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse {
 	a := FetchResponse{Request: q}
-	// A follower that ends below the leader's log start is normally just out of range, because
-	// retention has overtaken it. That cannot happen to a follower in the ISR or the ELR. Such a
-	// follower has records that this log may have lost, so it must refuse to truncate; see
+	// A follower whose log ends below the leader's log start offset is normally just out of range,
+	// because retention has overtaken it. That cannot happen to a follower in the ISR or the ELR.
+	// Such a follower has records that this log may have lost, so it must not truncate them; see
 	// checkTruncation.
 	if q.LastEpoch >= 0 && q.From < log.Start && eligible {
 		a.Diverging = &EpochEnd{Epoch: -1, End: log.Start}
@@ -45,8 +45,8 @@ func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse
 	return a
 }
 
-// firstBatchOffset returns the offset below which this log has given up all records. It lies above the
-// log start if compaction has removed whole leader epochs. That is no loss.
+// firstBatchOffset returns the offset below which this log has no records. It is above the log
+// start offset if compaction has removed whole leader epochs, which is not data loss.
 func (log LeaderLog) firstBatchOffset() int64 {
 	if log.EpochAt == nil || log.EpochAt(log.End-1) < 0 {
 		return log.Start
@@ -55,9 +55,10 @@ func (log LeaderLog) firstBatchOffset() int64 {
 	return log.Start + int64(sort.Search(int(log.End-log.Start), hasEpoch))
 }
 
-// divergencePoint returns the offset to truncate to: the smaller of the two logs' ends of the epoch
-// that the leader named. A follower that lacks the epoch truncates to the end of the one before and
-// fetches again (KIP-279). A follower whose epochs are all newer truncates its whole log.
+// divergencePoint returns the offset to truncate to: the end of the epoch in the leader's response,
+// in whichever of the two logs it ends first. A follower that does not have this epoch truncates to
+// the end of the previous one and fetches again (KIP-279). A follower whose epochs are all newer
+// truncates its whole log.
 func divergencePoint(leader EpochEnd, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) int64 {
 	// All records below the leader's log start were committed.
 	if leader.Epoch < 0 && log.Eligible && log.End > leader.End {
@@ -70,7 +71,7 @@ func divergencePoint(leader EpochEnd, log LogState, endOf func(metadata.LeaderEp
 	return max(min(leader.End, own.End), 0)
 }
 
-// divergedAt describes a log that is not the leader's from the given offset on.
+// divergedAt classifies a log that differs from the leader's from the given offset on.
 func (f *Follower) divergedAt(to int64, a FetchResponse, log LogState) endComparison {
 	log.Eligible = log.Eligible && !f.PredatesRecovery(log)
 	if a.Removals.breaksCompactedLog(to, log) {
@@ -79,9 +80,10 @@ func (f *Follower) divergedAt(to int64, a FetchResponse, log LogState) endCompar
 	return log.checkTruncation(to)
 }
 
-// checkTruncation protects the committed records of a replica in the ISR or the ELR. An unclean election
-// and a recovery by the longest log leave the leader alone in the ISR, so after those the followers
-// do truncate, and set the records aside (quarantine.go).
+// checkTruncation classifies a truncation to the given offset. It protects the committed records of
+// a replica in the ISR or the ELR. An unclean election, or a recovery that elects the longest log,
+// leaves the leader alone in the ISR. In those cases the followers do truncate, after quarantining
+// the records (quarantine.go).
 func (log LogState) checkTruncation(to int64) endComparison {
 	if log.Eligible && to < log.HighWatermark {
 		return endComparison{endDivergedCommitted, to}
@@ -99,9 +101,10 @@ func (a FetchResponse) overtakenByRetention(log LogState) bool {
 	return log.End < a.LogStart
 }
 
-// checkBelowLeaderStart checks the end of a log whose records the leader has all deleted. The leader says so
-// only to followers outside the ISR and the ELR. One that still sees itself in them has stale
-// metadata, as after a pause, and waits for the new image.
+// checkBelowLeaderStart classifies a log all of whose records the leader has deleted. The leader
+// reports that only to followers outside the ISR and the ELR. A follower that still considers
+// itself eligible has stale metadata, for example after a process pause, and waits for the new
+// image.
 func (log LogState) checkBelowLeaderStart(end endComparison) endComparison {
 	if log.Eligible && log.End > log.Start {
 		return endComparison{endUnknown, log.End}

@@ -7,38 +7,54 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Phase says how far a follower has come with its leader. It only ever advances, and may skip some.
+// Phase is a follower's progress with its current leader. A follower starts in Preparing, and moves
+// through the other phases in the following order. It never returns to an earlier phase, and can
+// skip any phase except Preparing.
+//
+//   - Preparing: before its first fetch, the follower discards two kinds of uncommitted records.
+//     The first is records without a leader epoch. The second is records that it appended as a
+//     restarted leader, before it had compared its log with any other replica's.
+//   - Comparing: the follower fetches. If its log predates a metadata recovery, it first compares
+//     batches with the leader.
+//   - Matched: the batch comparison has succeeded, and the follower fetches.
+//   - Following: a fetch response has continued the follower's log. From now on, the follower
+//     adopts the leader's log start offset without checking it.
+//   - AwaitingRebuild: the follower is missing old records, so it stops fetching and rebuilds its
+//     log.
 type Phase uint8
 
 // The phases, in their order.
 const (
-	Preparing       Phase = iota // see Begin
-	Comparing                    // it fetches, but a log from before a recovery of the metadata first needs CompareBatches
-	Matched                      // Prove has succeeded
-	Following                    // it has got an Append, and takes every log start of this leader
-	AwaitingRebuild              // it lacks old records, and waits for its log to be replaced
+	Preparing       Phase = iota // see Follower.Prepare
+	Comparing                    // see Follower.CompareBatches
+	Matched                      // entered by the action ComparisonDone
+	Following                    // entered by the action Append
+	AwaitingRebuild              // entered by the action StopAndRebuild
 )
 
-// Follower is the state of one log under one leader epoch. A new epoch or a new log gets a new one.
+// Follower is the state machine that decides when a follower fetches, truncates or rebuilds its
+// log. It covers one log in one leader epoch, so a new epoch or a new log gets a new Follower.
 //
-// The caller reports each change of the metadata to Update, calls Begin while the phase is
-// Preparing, and Next before each request. HandleResponse and CompareBatches may read the disk but change
-// nothing, so they can run on a copy, without a lock. Their results must go through BeginAction.
+// The caller passes each metadata change to Update, calls Prepare while the phase is Preparing, and
+// calls NextAction before each request. HandleResponse and CompareBatches may read the disk but
+// change no state, so they can run on a copy of the Follower, without a lock. Their results must be
+// passed through BeginAction.
 type Follower struct {
 	Epoch metadata.LeaderEpoch // it never changes
 
 	o     FollowerOptions
 	phase Phase
 
-	// leftISR and leftELR tell compareStarts whether the follower can have missed a DeleteRecords. That
-	// request waits for the ISR. It does not wait for the ELR, but shows in the leader's agreed start.
+	// compareStarts uses leftISR and leftELR to decide whether the follower can have missed a
+	// DeleteRecords request. That request waits for the ISR. It does not wait for the ELR, but it
+	// raises the leader's agreed log start offset.
 	leftISR, leftELR bool // at some time in this epoch, it was outside the ISR, or outside both
 	oftenTrimmed     bool // as in View
 
-	// restarting is set while the caller carries out a RestartAtArchive. restarted is set afterwards,
-	// even if that has failed: an empty log is then fetched from the leader.
+	// restarting is set while the caller executes a RestartAtArchive. restarted is set afterwards,
+	// even after a failure, so that an empty log is then fetched from the leader.
 	restarting, restarted bool
-	quarantined           *QuarantineRange // the last one
+	quarantined           *QuarantineRange // the range that was last quarantined
 	rebuildAt             time.Time
 }
 
@@ -56,7 +72,7 @@ func NewFollower(o FollowerOptions, v View) Follower {
 	return f
 }
 
-// Update takes newer metadata or settings of the same leader epoch.
+// Update applies newer metadata or settings of the same leader epoch.
 func (f *Follower) Update(v View) {
 	f.leftISR = f.leftISR || !slices.Contains(v.ISR, f.o.Self)
 	f.leftELR = f.leftELR || !v.Eligible(f.o.Self)
@@ -66,18 +82,18 @@ func (f *Follower) Update(v View) {
 // Phase returns the follower's phase.
 func (f *Follower) Phase() Phase { return f.phase }
 
-// Paused reports whether the follower sends no request and takes no response now.
+// Paused reports whether the follower must currently neither send requests nor handle responses.
 func (f *Follower) Paused() bool {
 	return f.phase == Preparing || f.phase == AwaitingRebuild || f.restarting
 }
 
-// Prepare returns a truncation that must precede the first fetch, or else Ignore, which ends the phase
-// Preparing. Only a log without epochs is truncated to the high watermark. Any other keeps its
-// records until the leader's epochs show a divergence (KIP-101).
+// Prepare returns a truncation that must precede the first fetch. If none is needed, it returns
+// Ignore and ends the phase Preparing. Only a log without leader epochs is truncated to the high
+// watermark. Any other log keeps its records until the leader's epochs show a divergence (KIP-101).
 //
 // A replica that was the leader, but never compared its log end with another replica's, drops its
-// own uncommitted appends. No eligible replica has copied them, and their epoch would make a log
-// that lacks committed records look like the longest.
+// own uncommitted appends. No eligible replica has replicated them, and their epoch would make a
+// log that is missing committed records look like the longest.
 func (f *Follower) Prepare(log LogState, tail *TailState) Action {
 	if keepBelow := max(tail.inherited.End, log.HighWatermark); tail.led && log.End > keepBelow {
 		return Action{Kind: Truncate, To: keepBelow}
@@ -90,7 +106,8 @@ func (f *Follower) Prepare(log LogState, tail *TailState) Action {
 	return Action{Kind: Ignore}
 }
 
-// NextAction returns what to do when a request is due: Wait, RestartAtArchive, CompareBatches or SendFetch.
+// NextAction returns what to do when a request is due: Wait, RestartAtArchive, CompareBatches or
+// SendFetch.
 func (f *Follower) NextAction(log LogState) Action {
 	switch {
 	case f.Paused():
@@ -109,8 +126,8 @@ func (f *Follower) NextFetch(log LogState) FetchRequest {
 	return q
 }
 
-// BeginAction records that an action begins, and returns it. If it may not begin yet, BeginAction returns Quarantine
-// or Wait in its place.
+// BeginAction records that an action begins, and returns it. If the action may not begin yet, it
+// returns Quarantine or Wait instead.
 func (f *Follower) BeginAction(a Action) Action {
 	switch {
 	case f.Paused():
@@ -129,23 +146,25 @@ func (f *Follower) BeginAction(a Action) Action {
 	return a
 }
 
-// NeedsQuarantine reports whether k names records that are not copied aside yet.
+// NeedsQuarantine reports whether k contains records that have not been quarantined yet.
 func (f *Follower) NeedsQuarantine(k QuarantineRange) bool {
 	return !k.Empty() && (f.quarantined == nil || *f.quarantined != k)
 }
 
-// MarkQuarantined records that a Quarantine has succeeded.
+// MarkQuarantined records that a Quarantine action has succeeded.
 func (f *Follower) MarkQuarantined(k QuarantineRange) { f.quarantined = &k }
 
 // MarkRestarted records that a RestartAtArchive has ended, with or without success.
 func (f *Follower) MarkRestarted() { f.restarting, f.restarted = false, true }
 
-// rebuildDelay lets a proposal arrive by which the leader may be taking the follower into the ISR.
+// rebuildDelay leaves time for a proposal that is already in flight, with which the leader may be
+// adding the follower to the ISR.
 const rebuildDelay = time.Second
 
-// CheckRebuild follows a Rebuild, a Refill or a Resign, while the caller applies no metadata. It
-// returns Rebuild if the log may be replaced now, which it may not while it could be elected.
-// Otherwise it returns Wait. In the phase AwaitingRebuild no response follows, so the caller asks again.
+// CheckRebuild is called after a Rebuild, a StopAndRebuild or an action with Resign, while the
+// caller applies no metadata. It returns Rebuild if the log may be rebuilt now, and otherwise Wait.
+// A log must not be rebuilt while its replica could be elected. In the phase AwaitingRebuild no
+// further response arrives, so the caller must repeat the call itself.
 func (f *Follower) CheckRebuild(log LogState, now time.Time) Action {
 	if f.phase == AwaitingRebuild && f.rebuildAt.IsZero() {
 		f.rebuildAt = now.Add(rebuildDelay)

@@ -3,14 +3,15 @@ package replication
 import "math"
 
 // Compaction removes a tombstone or a transaction marker after delete.retention.ms. A follower that
-// has the record before it, and then copies the gap, keeps a deleted key or an open transaction for
-// ever. So a follower that ends below the highest offset that its leader has removed copies the log
-// again, from empty.
+// has the earlier record, but fetches only after that removal, would keep a deleted key or an open
+// transaction indefinitely. A follower whose log ends below the highest offset that its leader has
+// removed therefore rebuilds its log.
 //
-// While the follower copies, its log ends below that offset for a long time. That is safe as long
-// as the leader removes nothing more. The offset alone does not show a further removal, because a
-// marker can be removed later than tombstones with higher offsets. The follower therefore compares
-// Removals.Version, and the leader removes nothing until the follower has caught up.
+// During the rebuild, the follower's log ends below that offset for a long time. That is safe as
+// long as the leader removes nothing more. The offset alone does not reveal a further removal,
+// because a marker can be removed later than tombstones with higher offsets. The follower therefore
+// compares CompactionRemovals.Version, and the leader removes nothing until the follower has caught
+// up.
 
 // CompactionRemovals describes the tombstones and markers that compaction has removed from a leader's log, at
 // the time when the records of one response were read.
@@ -33,9 +34,9 @@ func (r CompactionRemovals) missedBy(log LogState) bool {
 	return log.End < r.Below && !log.isEmpty() && log.InheritedVersion != r.Version
 }
 
-// inheritedBy returns the Removals that a follower's log must store before it appends the response.
-// If the follower has already received the tombstones, Below is 0, because its own compaction will
-// record their removal.
+// inheritedBy returns the CompactionRemovals that a follower's log must store before it appends the
+// response. If the follower has already received the tombstones, Below is 0, because its own
+// compaction will record their removal.
 func (r CompactionRemovals) inheritedBy(log LogState) CompactionRemovals {
 	if log.End >= r.Below {
 		r.Below = 0
@@ -50,10 +51,10 @@ func (r CompactionRemovals) breaksCompactedLog(to int64, log LogState) bool {
 	return !log.Eligible && !log.isEmpty() && to < max(r.Below, log.CompactedBelow)
 }
 
-// RetainTombstonesFrom returns the offset from which compaction must keep tombstones and markers for now, given
-// the leader's Removals.Below. Without this, a follower that copies more slowly than the leader
-// compacts would have to start over again and again. Only followers that are alive and fetching
-// count.
+// RetainTombstonesFrom returns the offset from which compaction must keep tombstones and markers
+// for now, given the leader's CompactionRemovals.Below. Without this, a follower that replicates
+// more slowly than the leader compacts would have to rebuild its log repeatedly. Only followers
+// that are alive and fetching count.
 func (l *Leader) RetainTombstonesFrom(removedBelow int64) int64 {
 	from := int64(math.MaxInt64)
 	for i := range l.followers {

@@ -20,8 +20,9 @@ func (f *Follower) HandleResponse(a FetchResponse, log LogState, endOf func(meta
 	return f.decide(a, log, end, f.compareStarts(a, log, end, quarantine), quarantine)
 }
 
-// decide has all cases of a response, and the first that fits counts. keep has the records near the
-// log's end that the leader lacks.
+// decide chooses the action for a response. The first case that applies wins; the package comment
+// lists them. The parameter quarantine holds the records near the log's end that the leader is
+// missing.
 func (f *Follower) decide(a FetchResponse, log LogState, end endComparison, start startComparison, quarantine QuarantineRange) Action {
 	all, agreed := quarantine, a.newAgreedStart(log)
 	if start.state == leaderMaybeMissingOld {
@@ -56,10 +57,10 @@ func (f *Follower) decide(a FetchResponse, log LogState, end endComparison, star
 	}
 }
 
-// endComparison says how the end of a follower's log stands to the leader's log.
+// endComparison is the result of comparing the end of a follower's log with the leader's log.
 type endComparison struct {
 	state      endState
-	divergesAt int64 // the records from here on are not the leader's; the log's end if there are none
+	divergesAt int64 // the first offset that differs from the leader's log; the log's end if none does
 }
 
 type endState uint8
@@ -71,14 +72,15 @@ const (
 	endBelowLeaderStart          // the leader has deleted the next record
 	endDiverged
 	endDivergedCommitted // diverged, but below the high watermark of a member of the ISR or ELR
-	endMissedCompaction  // after compaction, fetching cannot complete the log; see Removals
+	endMissedCompaction  // after compaction, fetching cannot complete the log; see CompactionRemovals
 )
 
 func (f *Follower) compareEnds(a FetchResponse, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) endComparison {
 	switch {
 	case a.Failure == OutOfRange && log.End < a.LogStart: // KAFKA-9491
 		return log.checkBelowLeaderStart(endComparison{endBelowLeaderStart, log.End})
-	// Above the leader's end, only epochs may truncate a log that has some (KAFKA-7414).
+	// A log that has leader epochs is truncated only by epoch, even if it ends above the leader's
+	// (KAFKA-7414).
 	case a.Failure == OutOfRange && log.LastEpoch < 0 && log.End > a.LeaderEnd && a.LeaderEnd >= a.LogStart:
 		return log.checkTruncation(a.LeaderEnd)
 	case a.Failure == MovedToArchive && log.Archive.EndsBeyond(log):

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// following returns a follower that takes its leader's log start.
+// following returns a follower that adopts its leader's log start offset.
 func following(epoch metadata.LeaderEpoch) *Follower {
 	return &Follower{Epoch: epoch, phase: Following}
 }

@@ -14,17 +14,17 @@ type LogState struct {
 
 	HasOpenTxn       bool  // the log has a transaction that is open, or whose marker is not committed
 	CompactedBelow   int64 // below this offset, compaction has dropped superseded records
-	InheritedVersion int64 // the Version of the last Action.InheritRemovals; 0 after a start or a truncation
+	InheritedVersion int64 // the Version of the last Action.InheritRemovals; 0 after a restart or a truncation
 
 	LocalStart int64 // records below this offset are only in the archive; 0 may stand for Start
 	Archive    ArchivedRange
 	Mark       incomplete.Mark
 
-	AgreedStart      int64 // see log_start.go
-	RetentionUnknown bool  // the retention in force is not known yet
+	AgreedStart      int64 // the agreed log start offset; see log_start.go
+	RetentionUnknown bool  // the topic's effective retention is not known yet
 }
 
-// FetchRequest is what a follower asks its leader.
+// FetchRequest is a follower's fetch request for one partition.
 type FetchRequest struct {
 	From      int64
 	LastEpoch metadata.LeaderEpoch // the leader epoch of the follower's last batch, or -1
@@ -39,16 +39,17 @@ type FetchResponse struct {
 	// the leader has, and where it ends there (KIP-595).
 	Diverging     *EpochEnd
 	HighWatermark int64
-	LogStart      int64 // also with OutOfRange and MovedToArchive
+	LogStart      int64 // also set with OutOfRange and MovedToArchive
 	LeaderEnd     int64 // with OutOfRange only
-	AgreedStart   int64 // wherever LogStart is set
+	AgreedStart   int64 // set whenever LogStart is
 	MustRebuild   bool  // see LogStartDecision
 	Removals      CompactionRemovals
 	LossPoint     incomplete.LossPoint // of the leader's log
-	// Unverified says, with Diverging, that the leader has not compared its log with another yet.
+	// Unverified is set, with Diverging, if the leader has not compared its log with another
+	// replica's yet.
 	Unverified bool
-	// LeaderHasTail says, with Diverging, that the leader has all the offsets that the follower drops. They
-	// are only fetched again; see Leader.MustDropUncommitted.
+	// LeaderHasTail is set, with Diverging, if the leader has all the offsets that the follower
+	// drops, so that the follower merely fetches them again; see Leader.MustDropUncommitted.
 	LeaderHasTail bool
 	// FirstBase and FirstEnd are the offsets of the first batch; both 0 if there is none.
 	FirstBase, FirstEnd int64
@@ -61,59 +62,63 @@ type Failure int
 const (
 	NoFailure         Failure = iota
 	OutOfRange                // From lies outside the leader's log
-	LeaderUnavailable         // not the leader, an older or newer epoch, an unknown topic, a broken disk
-	// MovedToArchive says that From lies between the leader's start and its local start.
+	LeaderUnavailable         // not the leader, an older or newer epoch, an unknown topic, or a failed disk
+	// MovedToArchive means that From lies between the leader's log start offset and its local log
+	// start offset.
 	MovedToArchive
 )
 
-// Action tells the caller what to do to the follower's log.
+// Action is what the caller must do next for a follower's log.
 type Action struct {
 	Kind ActionKind
 	// To is the offset to truncate to, or to restart at.
 	To int64
-	// Quarantine must be set aside first.
+	// Quarantine holds the records that must be quarantined first.
 	Quarantine QuarantineRange
-	// LossPoint is the leader's. The caller stores it in the log before an Append writes anything.
+	// LossPoint comes from the leader. The caller stores it in the log before an Append writes
+	// anything.
 	LossPoint incomplete.LossPoint
 	// HighWatermark and LogStart are the leader's. After an Append the caller sets both on the log.
 	// It caps the high watermark at the log's new end, and the log start at the high watermark.
 	HighWatermark, LogStart int64
-	// AgreedStart is how far LogStart counts as agreed. The leader may have lost the records between
-	// the two, and a later leader that still has them must not delete them.
+	// AgreedStart is the offset up to which LogStart counts as agreed. The leader may have lost the
+	// records between the two, and a later leader that still has them must not delete them.
 	AgreedStart int64
-	// InheritRemovals describes the tombstones and markers that the leader's compaction has removed. The
-	// caller must store it in the log before an Append writes anything, and also if the Append has no
-	// records.
+	// InheritRemovals describes the tombstones and markers that the leader's compaction has
+	// removed. The caller must store it in the log before an Append writes anything, and also if
+	// the Append has no records.
 	InheritRemovals CompactionRemovals
-	// Resign marks a Wait that lasts until the replica has left the ISR and the ELR. The replica lacks
-	// committed records, or its metadata is stale. The caller asks the controller to remove the
-	// replica from both.
+	// Resign marks a Wait that lasts until the replica has left the ISR and the ELR, because it is
+	// missing committed records or its metadata is stale. The caller asks the controller to remove
+	// the replica from both.
 	Resign bool
 }
 
 // ActionKind is the kind of an Action.
 type ActionKind int
 
-// The kinds of actions. After Append, Truncate, TruncateFully, Ignore and ComparisonDone, the caller calls
-// Follower.NextRequest at once.
+// The kinds of actions. After Append, Truncate, TruncateFully, Ignore and ComparisonDone, the
+// caller calls Follower.NextAction immediately.
 const (
 	Append        ActionKind = iota // write the bytes, if there are any
 	Truncate                        // truncate the log at To, and drop the epochs that begin at or after it
 	TruncateFully                   // drop the whole log and begin at To
-	Wait                            // wrong leader or epoch; retry after a pause or a metadata change
+	Wait                            // wrong leader or epoch; retry after a backoff or a metadata change
 	Ignore                          // a stale response
-	// Committed records from To on would be lost; report that, keep the log, and fetch again later.
+	// RejectTruncation means that committed records from To on would be lost. The caller reports
+	// that, keeps the log, and fetches again later.
 	RejectTruncation
-	Rebuild // set the whole log aside and begin an empty one, once Follower.CheckRebuild agrees
+	Rebuild // quarantine the whole log and begin an empty one, once Follower.CheckRebuild allows it
 	// RestartAtArchive drops the whole log and continues at To, the archive's end, with the leader
 	// epochs and producer state that the archive has there. The new log start is LogStart.
 	RestartAtArchive
-	// StopAndRebuild is Rebuild for a log that lacks old records. Its fetches must stop at once.
+	// StopAndRebuild is Rebuild for a log that is missing old records. The follower must stop
+	// fetching immediately.
 	StopAndRebuild
-	RetryFetch     // like Wait, but the leader must respond again even if it has no news
-	TakeOver       // replace the leader, which lacks old records; otherwise like RetryFetch
+	RetryFetch     // like Wait, but the leader must respond again even if nothing has changed
+	TakeOver       // replace the leader, which is missing old records; otherwise like RetryFetch
 	SendFetch      // send Follower.NextFetch
 	CompareBatches // call Follower.CompareBatches
-	ComparisonDone // the leader epochs can decide the rest
-	Quarantine     // copy Keep aside, and call Follower.MarkQuarantined; otherwise like RetryFetch
+	ComparisonDone // the batch comparison is over, and leader epochs decide the rest
+	Quarantine     // quarantine Action.Quarantine, and call Follower.MarkQuarantined; otherwise like RetryFetch
 )

@@ -7,9 +7,10 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// ResolveMark ends the causes of a log that a leader has taken into the ISR, or that is about to
-// lead. It returns the log's next mark, and the losses that must be stored before that mark is. On
-// an idle partition, no fetch response may ever show a follower that it has caught up.
+// ResolveMark clears the causes in the mark of a log that a leader has added to the ISR, or that is
+// about to become the leader. It returns the log's next mark, and the losses that must be stored
+// before that mark. The metadata has to trigger this, because on an idle partition a follower may
+// never get a fetch response that shows it has caught up.
 func (v *View) ResolveMark(self metadata.BrokerID, m incomplete.Mark, end int64) (incomplete.Mark, []incomplete.Loss) {
 	switch {
 	case v.Leader == metadata.NoBroker || !slices.Contains(v.ISR, self):

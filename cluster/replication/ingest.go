@@ -7,15 +7,17 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A leader is copying while a mirror or a restore writes to it. It then appends batches with the
-// leader epochs that they have at the source. An epoch and an offset then no longer name one
-// leader's bytes: two leaders may batch the same offsets differently, or find them deleted at the
-// source. Three rules keep the replicas equal all the same:
+// A leader is ingesting while a mirror or a restore writes to it. It then appends batches with the
+// leader epochs that they have at the source. An epoch and an offset therefore no longer identify
+// the bytes that one leader wrote: two leaders may batch the same offsets differently, or find them
+// deleted at the source. Three rules keep the replicas identical nevertheless:
 //
-//  1. A leader copies only after each member of the ISR has matched its log. Until then the
-//     leader's log ends where it began, so what a member has beyond that diverges as usual.
-//  2. A replica outside the ISR and the ELR is told to drop its uncommitted records first.
-//  3. A follower that still gets a batch across its end truncates to that batch's base.
+//  1. A leader ingests only after every ISR member's log has matched its own. Until then the
+//     leader's log does not grow, so any extra records of a member are detected as an ordinary
+//     divergence.
+//  2. A replica outside the ISR and the ELR must first drop its uncommitted records.
+//  3. A follower that still receives a batch that straddles its log end truncates to that batch's
+//     base offset.
 
 // CanIngest reports whether the state of the followers allows the leader to append batches from a
 // mirror or a restore (rule 1 above).
@@ -25,16 +27,17 @@ func (l *Leader) CanIngest(now time.Time) bool {
 		!slices.ContainsFunc(l.followers, unmatched)
 }
 
-// CanFinishIngest reports whether a leader may end a mirror or a restore and accept producers, once it
-// has appended the markers that close open transactions. All in-sync replicas must have synced the
-// log: the metadata would survive a power cut, and nobody would copy the lost records or write the
-// lost markers again.
+// CanFinishIngest reports whether a leader may end a mirror or a restore and accept producers, once
+// it has appended the markers that close open transactions. All in-sync replicas must have synced
+// the log first. Otherwise the metadata change could survive a power loss that the records or
+// markers do not, and nothing would write them again.
 func (l *Leader) CanFinishIngest(end, synced int64) bool { return l.SyncedEnd(synced) >= end }
 
-// MustDropUncommitted reports whether a follower must drop its uncommitted records before it fetches (rule 2
-// above). Its fetch must then go through ValidateFetch even if its offset and epoch match. After a copy has
-// ended, the gap in the leader epochs shows that the follower's last records were copied. After
-// a recovery they may be last copies, and the follower has compared them; see metadata_recovery.go.
+// MustDropUncommitted reports whether a follower must drop its uncommitted records before it
+// fetches (rule 2 above). Its fetch must then go through ValidateFetch even if its offset and epoch
+// match. After an ingest has ended, the gap in the leader epochs shows that the follower's last
+// records were ingested. The rule does not apply to records from before a metadata recovery. They
+// may be the last copy, and the follower has already compared them; see metadata_recovery.go.
 func (l *Leader) MustDropUncommitted(x Fetch, q FetchRequest) bool {
 	ended := x.HighWatermark > 0 && q.LastEpoch >= 0 && l.view.LeaderEpoch-q.LastEpoch >= metadata.EpochGap &&
 		!recoveredBetween(q.LastEpoch, l.view.LeaderEpoch)

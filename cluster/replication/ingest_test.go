@@ -58,7 +58,8 @@ func TestReturningReplicaDropsUncommittedIngestedRecords(t *testing.T) {
 	}
 }
 
-// The topic has been through a recovery, so the gap at the copy's end looks like a second one.
+// The topic has been through a metadata recovery, so the epoch gap at the end of the ingest looks
+// like a second one.
 func TestRefetchedTailIsALossOnlyIfMissingOnLeader(t *testing.T) {
 	const last = metadata.MinRecoveryEpochJump
 	endsAt := func(e EpochEnd) func(metadata.LeaderEpoch) EpochEnd {

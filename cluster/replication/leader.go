@@ -9,15 +9,18 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Leader tracks a partition's replicas during one leader epoch.
+// Leader is the state machine of a partition's leader. It tracks the replicas during one leader
+// epoch.
 //
 // Invariants:
 //
-//  1. The high watermark is at most the counted end of every member of the maximal ISR: the committed ISR plus all proposed members
-//     that may still be committed (KIP-497).
-//  2. It moves only while the committed ISR has min(min.insync.replicas, replicas) members (KIP-966), and never goes back.
-//  3. One proposal is in flight at a time. One with an unknown outcome counts until the partition epoch has moved on: by then it
-//     was either applied or never will be.
+//  1. The high watermark is at most the committable end of every member of the maximal ISR: the
+//     committed ISR plus all proposed members that may still be committed (KIP-497). A replica's
+//     committable end is its log end, or its synced end with karst.durability=fsync.
+//  2. The high watermark advances only while the committed ISR has min(min.insync.replicas,
+//     replicas) members (KIP-966), and never decreases.
+//  3. One proposal is in flight at a time. A proposal with an uncertain outcome counts until the
+//     partition epoch has changed: by then it was either applied or never will be.
 //  4. Only fetches from a follower's registered incarnation count.
 type Leader struct {
 	self   Member
@@ -27,15 +30,15 @@ type Leader struct {
 	began            time.Time
 	confirmWindow    time.Duration
 	controllerAt     time.Time // when the controller last confirmed the leadership; zero: never
-	unconfirmedSince time.Time // when Check first found the leadership unconfirmed; zero if confirmed
+	unconfirmedSince time.Time // when CheckLeadership first found the leadership unconfirmed; zero if confirmed
 	verification     logEndVerification
-	holds            []time.Time // when each hold ends, oldest first; see HoldWrites
+	holds            []time.Time // when each hold of writes ends, oldest first; see HoldWrites
 
 	end          int64 // the end offset of the leader's own log
 	committable  int64 // the end of the leader's log that counts for the high watermark
 	epochStart   int64 // the log's end when the leadership began
 	hw           int64
-	adoptedStart int64      // the highest agreed start that a follower has shown
+	adoptedStart int64      // the highest agreed log start offset that a follower has reported
 	followers    []follower // all replicas but this one, in the order of View.Replicas
 
 	impaired func() *impairment.State // may be nil
@@ -47,8 +50,8 @@ type Leader struct {
 }
 
 // openProposal is an ISR change that may have been applied, or may still be. Once an attempt has
-// had an unknown outcome, the proposal stays open even if a later attempt with the same ISR is
-// refused.
+// had an uncertain outcome, the proposal stays open even if a later attempt with the same ISR is
+// rejected.
 type openProposal struct {
 	isr     []Member
 	unknown bool
@@ -68,14 +71,14 @@ type follower struct {
 	// until the follower has caught up. See syncedToJoin.
 	mustSync int64
 	caughtUp time.Time
-	// targetEnd was the leader's log end at targetSetAt. A follower that reaches targetEnd counts as caught up
-	// as of targetSetAt.
+	// targetEnd was the leader's log end at targetSetAt. A follower that reaches targetEnd counts
+	// as caught up as of targetSetAt.
 	targetEnd   int64
 	targetSetAt time.Time
 
 	extraRecords   extraRecordsKind
-	lastEpoch      metadata.LeaderEpoch // of its last batch; set with surplus
-	fetchedAt      time.Time            // when its fetch request last named this partition
+	lastEpoch      metadata.LeaderEpoch // of its last batch; set with extraRecords
+	fetchedAt      time.Time            // when a fetch request from it last included this partition
 	session        Session              // nil before the follower's first fetch in this epoch, and after FollowerLeft
 	earlierContact Contact              // the last contact through its earlier sessions
 }
@@ -84,20 +87,21 @@ type follower struct {
 type LeaderOptions struct {
 	Self Member
 	View View
-	// End is the log's end offset. Counted is the end that counts for the high watermark: End, or
+	// End is the log end offset. Committable is the end that counts for the high watermark: End, or
 	// the synced end with karst.durability=fsync.
 	End, Committable int64
 	HighWatermark    int64         // the last high watermark that this replica knew
 	MaxLag           time.Duration // replica.lag.time.max.ms
 	FetchWait        time.Duration // replica.fetch.wait.max.ms
 	Now              time.Time
-	// Tail says whether the end of this replica's log has been compared with another replica's. The
-	// Leader updates it. Nil counts as verified.
+	// Tail records whether the end of this replica's log has been compared with another replica's.
+	// The Leader updates it. Nil counts as verified.
 	Tail      *TailState
 	LastEpoch metadata.LeaderEpoch // the leader epoch of the log's last batch
-	// PowerLoss says that this broker has started after a power cut or a failed sync.
+	// PowerLoss is set if this broker has started after a power loss or a failed sync.
 	PowerLoss bool
-	// Impaired returns the controller's latest verdict. With nil, all is well.
+	// Impaired returns the controller's latest list of impaired brokers and links. If it is nil,
+	// nothing is impaired.
 	Impaired func() *impairment.State
 }
 
@@ -122,22 +126,25 @@ type Effects struct {
 	// HighWatermark is the current value. Set it on the log first, then notify waiters.
 	HighWatermark int64
 	Advanced      bool // this event has moved the high watermark
-	// Propose, if set, must be sent to the controller at once, without blocking under a lock. Report the outcome with ProposalDone.
+	// Propose, if set, must be sent to the controller immediately, without blocking under a lock.
+	// Report the outcome with ProposalDone.
 	Propose *Proposal
 }
 
-// Proposal is a change of the ISR. It carries the epochs that must still be in force for it to be applied.
+// Proposal is a proposed change of the ISR. It is applied only if the partition still has the given
+// leader epoch and partition epoch.
 type Proposal struct {
 	LeaderEpoch    metadata.LeaderEpoch
 	PartitionEpoch metadata.PartitionEpoch
 	ISR            []Member    // in the order of the replicas
-	Successor      *Member     // if set, this member of ISR takes the leadership over
+	Successor      *Member     // if set, this member of ISR becomes the leader
 	Changes        []ISRChange // the followers that join or leave, for logs and metrics
-	// LossReported says that the report of a recovery covers whatever Successor may lack.
+	// LossReported is set if the data loss report of a metadata recovery already covers any records
+	// that Successor is missing.
 	LossReported bool
 }
 
-// ISRChange says that one follower joins or leaves the ISR.
+// ISRChange describes one follower that joins or leaves the ISR.
 type ISRChange struct {
 	Broker metadata.BrokerID
 	Reason ISRChangeReason
@@ -258,16 +265,17 @@ type Fetch struct {
 	Session       Session
 }
 
-// IsRegisteredFollower reports whether the fetches of the given broker process count. They do if it is the
-// registered incarnation of a broker that has a replica.
+// IsRegisteredFollower reports whether m is the registered incarnation of a broker that has a
+// replica. Only fetches from such a process count.
 func (l *Leader) IsRegisteredFollower(m Member) bool {
 	f := l.follower(m.Broker)
 	return f != nil && (f.incarnation == m.Incarnation && !m.Incarnation.IsZero())
 }
 
 // Fetched records a follower's fetch. The caller must first call Appended with the log's end. A
-// fetch that IsRegisteredFollower refuses, or from beyond the leader's end, changes nothing. Fetches of one
-// follower must come in the order in which it sent them.
+// fetch changes nothing if IsRegisteredFollower is false for it, or if its offset is beyond the
+// leader's log end. The fetches of one follower must be recorded in the order in which it sent
+// them.
 func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
 	f := l.follower(x.Broker)
 	if f == nil || !l.IsRegisteredFollower(x.Member) || x.End > l.end {
@@ -311,7 +319,7 @@ func (l *Leader) ProposalDone(p *Proposal, o ProposalOutcome, now time.Time) Eff
 		l.retryAt = now.Add(proposalBackoff)
 	}
 	if p.PartitionEpoch != l.view.PartitionEpoch || p.LeaderEpoch != l.view.LeaderEpoch {
-		return l.computeEffects(true, now) // a newer image has already settled the proposal
+		return l.computeEffects(true, now) // a newer image has already resolved the proposal
 	}
 	l.applied = o == ProposalApplied
 	i := slices.IndexFunc(l.open, func(q openProposal) bool { return slices.Equal(q.isr, p.ISR) })

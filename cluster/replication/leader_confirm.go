@@ -11,8 +11,8 @@ import (
 // nothing and need no metadata quorum, so losing the quorum stops no partition whose ISR is alive.
 // If too few followers fetch, the controller can confirm the leadership instead.
 
-// Session is the fetch session through which a follower follows a partition. An idle partition is
-// not repeated in each fetch, so every fetch of the session counts as a fetch of that partition.
+// Session is the fetch session through which a follower replicates a partition. An idle partition
+// is not repeated in each fetch, so every fetch of the session counts as a fetch of that partition.
 type Session interface {
 	LastContact() Contact
 }
@@ -43,8 +43,8 @@ func (l *Leader) Confirmed(now time.Time) bool {
 }
 
 // StaysConfirmed reports whether the fetches received so far confirm the leadership at all times
-// from now to until. That holds as long as the process is not paused, and the leader has no other
-// event than Appended or FollowerLeft.
+// from now to until. The result is valid as long as the process is not paused, and the leader gets
+// no event other than Appended or FollowerLeft.
 func (l *Leader) StaysConfirmed(now, until time.Time) bool {
 	return !l.Verifying(now) && l.followersConfirm(until)
 }
@@ -57,8 +57,8 @@ func (l *Leader) ConfirmedSince(t time.Time) bool {
 	return l.controllerConfirms(t) || l.othersCannotCommit(func(f *follower) bool { return f.followedAt(t) })
 }
 
-// ControllerConfirmed records that this broker has applied all that the controller decided before
-// t, and still leads.
+// ControllerConfirmed records that this broker has applied all decisions that the controller made
+// before t, and is still the leader.
 func (l *Leader) ControllerConfirmed(t time.Time) { l.controllerAt = later(l.controllerAt, t) }
 
 func (l *Leader) controllerConfirms(since time.Time) bool {
@@ -76,10 +76,10 @@ func (l *Leader) followersConfirm(now time.Time) bool {
 }
 
 // othersCannotCommit reports whether the replicas that do not follow this leader are unable to
-// commit records without it: none of them may lead, or they are too few for an ISR. Replicas
+// commit records without it: none of them may be elected, or they are too few for an ISR. Replicas
 // outside the ISR count, because they can join the ISR of another leader. If no replica follows,
-// their number proves nothing, because an operator may have added replicas or lowered
-// min.insync.replicas since.
+// being too few is no guarantee, because an operator may since have added replicas or lowered
+// min.insync.replicas.
 func (l *Leader) othersCannotCommit(follows func(*follower) bool) bool {
 	silent, mayLead := 0, false
 	for i := range l.followers {
@@ -98,8 +98,8 @@ func (l *Leader) ConfirmsSoon(now time.Time) bool {
 	return l.began.After(since) || l.ConfirmedSince(since)
 }
 
-// FollowerLeft records that a follower no longer follows through session s. It does not join the ISR before it has fetched again:
-// its log may have failed.
+// FollowerLeft records that a follower no longer fetches the partition through session s. It cannot
+// join the ISR until it has fetched again, because its log may have failed.
 func (l *Leader) FollowerLeft(id metadata.BrokerID, s Session) {
 	if f := l.follower(id); f != nil && f.session == s {
 		f.setSession(nil)

@@ -10,21 +10,22 @@ import (
 type LeaderLog struct {
 	Start, End int64
 	LocalStart int64 // as in LogState
-	// EndOf gives the largest epoch at or below the one asked for, and its end; -1, -1 when there is none.
+	// EndOf returns the largest epoch at or below the given one, and its end; -1, -1 when there is
+	// none.
 	EndOf func(metadata.LeaderEpoch) EpochEnd
-	// EpochAt gives the epoch of an offset; -1 below the first batch. It may be nil.
+	// EpochAt returns the epoch of an offset; -1 below the first batch. It may be nil.
 	EpochAt func(offset int64) metadata.LeaderEpoch
 }
 
-// ValidateFetch validates a follower's fetch. With neither Failure nor Diverging, the logs match below
-// From: the caller then calls Fetched, and adds records, high watermark and log start to the
-// response.
+// ValidateFetch validates a follower's fetch. If the response has neither Failure nor Diverging,
+// the logs match below From. The caller then calls Fetched, and adds the records, the high
+// watermark and the log start offset to the response.
 //
 // Epochs are checked before offsets: a follower with a longer log must truncate, and is not out of
 // range (KAFKA-7414).
 //
-// A follower that has records which the leader may have lost gets the failure LeaderUnavailable, and the
-// returned Effects propose that follower as the next leader.
+// A follower that has records which the leader may have lost gets the failure LeaderUnavailable,
+// and the returned Effects propose that follower as the next leader.
 func (l *Leader) ValidateFetch(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (FetchResponse, Effects) {
 	wait := FetchResponse{Request: q, Failure: LeaderUnavailable}
 	if q.Epoch != l.view.LeaderEpoch || !l.IsRegisteredFollower(x.Member) {

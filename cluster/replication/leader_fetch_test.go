@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// TestValidateFetchComparesEpochsBeforeOffsets: the leader has epoch 2 from 10 to 20 and epoch 5 from 20 to 30.
+// The leader has epoch 2 from offset 10 to 20, and epoch 5 from 20 to 30.
 func TestValidateFetchComparesEpochsBeforeOffsets(t *testing.T) {
 	self, other := Member{Broker: 1, Incarnation: [16]byte{1}}, Member{Broker: 2, Incarnation: [16]byte{2}}
 	l, _ := NewLeader(LeaderOptions{Self: self, End: 30, Committable: 30, View: View{

@@ -26,9 +26,9 @@ const (
 	MaxWriteHold = 2 * HandoverWait
 )
 
-// HoldWrites starts a hold for a change that requires the current partition epoch, and returns when it
-// expires. The hold also ends with that epoch, because the change has then been applied or can no
-// longer be.
+// HoldWrites starts to hold writes with acks=1, for a leader change that requires the current
+// partition epoch, and returns when the hold expires. The hold also ends with that epoch, because
+// the change has then been applied or can no longer be.
 func (l *Leader) HoldWrites(now time.Time) (until time.Time) {
 	until = now.Add(MaxWriteHold)
 	l.holds = append(slices.DeleteFunc(l.holds, now.After), until)

@@ -8,11 +8,11 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// proposeISR returns the desired ISR, if it differs from the committed one and may be proposed now.
-// The proposed members count for the high watermark from here on.
+// proposeISR returns a proposal for the desired ISR, if that differs from the committed one and may
+// be proposed now. The proposed members count for the high watermark from here on.
 //
-// After an unknown outcome it proposes again, even an unchanged ISR. Any applied proposal raises the partition epoch, which
-// resolves the unknown one.
+// After an uncertain outcome it proposes again, even if the ISR is unchanged. Any applied proposal
+// raises the partition epoch, which resolves the uncertain one.
 func (l *Leader) proposeISR(now time.Time) *Proposal {
 	if l.inFlight || l.applied || now.Before(l.retryAt) {
 		return nil
@@ -24,7 +24,8 @@ func (l *Leader) proposeISR(now time.Time) *Proposal {
 	if l.Verifying(now) {
 		return nil
 	}
-	// A large enough ISR empties the ELR. If min.insync.replicas was lowered, that takes a proposal of the unchanged ISR.
+	// The ELR is emptied when an ISR of sufficient size is committed. If min.insync.replicas was
+	// lowered, that requires a proposal of the unchanged ISR.
 	emptiesELR := len(l.view.ELR) > 0 && l.view.hasMinISR()
 	var changes []ISRChange
 	for i := range l.followers {
@@ -52,13 +53,13 @@ func (l *Leader) proposeISR(now time.Time) *Proposal {
 }
 
 // belongsInISR reports whether a follower should be in the ISR. A member stays if it has all
-// records, or was caught up within replica.lag.time.max.ms, or while the leader awaits a verdict. A
-// non-member must also have reached the high watermark and the start of this epoch (KIP-101), and
-// its broker must be allowed to join.
+// records, or was caught up within replica.lag.time.max.ms, or during the grace period of
+// awaitsImpairmentCheck. A non-member must also have reached the high watermark and the start of
+// this epoch (KIP-101), and its broker must be allowed to join.
 //
 // A member that has all records still leaves if none of its fetches has confirmed the leadership
-// for replica.lag.time.max.ms. Otherwise the readers of an idle partition would depend on the
-// controller for ever.
+// for replica.lag.time.max.ms. Otherwise the consumers of an idle partition would depend on the
+// controller indefinitely.
 func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 	keepsUp := l.keepsUp(f, l.maxLag, now)
 	if f.committed {
@@ -81,17 +82,19 @@ func (l *Leader) keepsUp(f *follower, lag time.Duration, now time.Time) bool {
 	return !gone && (f.committable >= l.end || now.Sub(f.caughtUp) <= lag)
 }
 
-// awaitsImpairmentCheck reports whether the members of the ISR get ConfirmationTimeout to catch up, because none of
-// them keeps up. The leader itself may be what cannot be reached. With min.insync.replicas=1, those
-// who leave do not stay eligible, so it would be the only replica that can lead. A short
-// replica.lag.time.max.ms must not get there before the controller has judged.
+// awaitsImpairmentCheck reports whether the ISR members get ConfirmationTimeout to catch up,
+// because none of them keeps up. In that case it may be the leader that is unreachable. With
+// min.insync.replicas=1, replicas that leave the ISR do not stay eligible, so the leader would
+// become the only replica that can be elected. A short replica.lag.time.max.ms must not cause that
+// before the controller has determined which broker is impaired.
 func (l *Leader) awaitsImpairmentCheck(now time.Time) bool {
 	stays := func(f follower) bool { return f.committed && l.keepsUp(&f, l.maxLag, now) }
 	return l.view.minISR() == 1 && !slices.ContainsFunc(l.followers, stays)
 }
 
-// excludedAsImpaired reports whether the controller would take a follower out of the ISR again, because it
-// or its link is impaired. Such a follower may well keep up for a moment.
+// excludedAsImpaired reports whether the controller would remove a follower from the ISR again,
+// because the follower or its network link is impaired. Such a follower may well keep up for a
+// moment.
 func (l *Leader) excludedAsImpaired(id metadata.BrokerID) bool {
 	if l.impaired == nil || l.impaired().AllHealthy() {
 		return false
@@ -151,12 +154,12 @@ func (l *Leader) Replicas() []ReplicaState {
 	return all
 }
 
-// A follower copies hours of records in seconds, and holds the last of them only in its page cache.
-// Once it is in the ISR, a reassignment deletes the old replica and the outcomes of completed
-// transactions are dropped from the metadata. A power cut would then take records that had been on
-// a disk for long. So a follower joins only when it has synced what the leader had synced at the
-// moment it caught up. If that offset followed the leader's later syncs, the follower might never
-// reach it.
+// A follower replicates hours of records in seconds, and has the last of them only in its page
+// cache. Once it is in the ISR, a reassignment deletes the old replica, and the outcomes of
+// completed transactions are dropped from the metadata. A power loss would then destroy records
+// that had long been on disk. A follower therefore joins only when it has synced what the leader
+// had synced at the moment the follower caught up. If that offset advanced with the leader's later
+// syncs, the follower might never reach it.
 
 // setSyncTargetForJoin sets the offset that a follower must sync to join the ISR, when the follower
 // reaches the high watermark. It clears the offset once the follower is a member.
@@ -173,10 +176,11 @@ func (l *Leader) setSyncTargetForJoin(f *follower, leaderSynced int64) {
 func (f *follower) syncedToJoin() bool { return f.synced >= f.mustSync }
 
 // SyncedEnd returns the offset below which every replica that could become the leader has synced
-// the log, so that a power cut of all of them loses nothing below it. The parameter own is the
-// offset up to which the leader has synced.
+// the log, so that no record below it is lost even if all of them lose power. The parameter own is
+// the offset up to which the leader has synced.
 //
-// It is -1 while there are eligible replicas outside the ISR, whose disks are unknown.
+// The result is -1 while there are eligible replicas outside the ISR, because the leader does not
+// know how far they have synced.
 func (l *Leader) SyncedEnd(own int64) int64 {
 	if len(l.view.ELR) > 0 {
 		return -1

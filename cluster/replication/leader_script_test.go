@@ -13,22 +13,31 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// TestLeader runs the scripts in testdata. Each "steps" is a leadership and what happens in it; the expected output has a line
-// for each step that changed something:
+// TestLeader runs the scripts in testdata. Each "steps" block is one leadership and its events. The
+// expected output has a line for each step that changed something:
 //
-//	hw=N                       the high watermark moved
-//	propose isr=… epoch=…      a proposal, with the partition epoch it was made on
+//	hw=N                    the high watermark advanced
+//	propose isr=… epoch=…   a proposal, with the partition epoch on which it is based
 //
-// Commands: lead (epoch, isr, replicas, min, end, hw, lag), append n [synced], fetch from end [synced] [incarnation] [start],
-// pass DURATION, tick, image isr [replicas] [min] (raises the partition epoch), broker id [incarnation] [joins=false],
-// answer applied|refused|unknown, state.
+// The basic commands are:
 //
-// For verification and confirmation: lead also takes elr and unverified=true, with a log of epoch 4; fetch takes age, the
-// seconds since it was sent (with slow=true it arrives only now), or polls=true for a session that stays active;
-// ask from end [last] [hw] is a first fetch, compared by ValidateFetch; left from; status.
+//   - lead (epoch, isr, replicas, min, end, hw, lag)
+//   - append n [synced]
+//   - fetch from end [synced] [incarnation] [start]
+//   - pass DURATION, and tick
+//   - image isr [replicas] [min], which raises the partition epoch
+//   - broker id [incarnation] [joins=false]
+//   - answer OUTCOME, where OUTCOME is an outcome label of karst_replica_isr_proposals_total
+//   - state
 //
-// For doubts: pause DURATION is pass with the process stopped; controller is its confirmation; heartbeat is a message
-// from another broker; check prints the standing. reasons prints why the last proposal changes the ISR.
+// For verification and confirmation, lead also accepts elr and unverified=true, with a log of epoch
+// 4. fetch accepts age, the seconds since it was sent (with slow=true it arrives only now), or
+// polls=true for a session that stays active. "ask from end [last] [hw]" is a first fetch, which
+// ValidateFetch checks. There are also "left from" and "status".
+//
+// For unconfirmed leaderships, "pause DURATION" is pass with the process stopped, "controller" is
+// the controller's confirmation, "heartbeat" is a message from another broker, and "check" prints
+// the leadership's status. "reasons" prints why the last proposal changes the ISR.
 //
 // ISR membership depends on time lag; a replica that lost its disk must catch up again.
 func TestLeader(t *testing.T) {

@@ -6,24 +6,26 @@ import (
 )
 
 // A leader without a confirmation is nearly always healthy: its process or its followers stalled
-// for a moment. A refusal would cost each client a metadata refresh and a backoff, and could
-// reorder its records. Requests therefore wait for the confirmation. They are refused once the
-// leadership has expired (LeadershipStatus.Expired), which means that no confirmation is to be expected.
+// for a moment. Rejecting requests would cost each client a metadata refresh and a backoff, and
+// could reorder its records. Requests therefore wait for the confirmation. They are rejected only
+// once the leadership has expired (LeadershipStatus.Expired), which means that no confirmation can
+// be expected.
 
 const (
-	// IsolationTimeout is how long a broker may be out of touch with any controller before it counts as
-	// cut off. By then the controller has replaced it, so its clients are better off elsewhere.
+	// IsolationTimeout is how long a broker may have no contact with any controller before it
+	// counts as isolated. By then the controller has replaced it as leader, so its clients should
+	// look for another broker.
 	IsolationTimeout = 3 * time.Second
-	// ConfirmationTimeout is the longest time that requests wait for a confirmation of the leadership while
-	// the controller or a follower can be heard. It equals the default time after which a stalled
-	// disk counts as failed.
+	// ConfirmationTimeout is the longest time that requests wait for a confirmation of the
+	// leadership while the controller or a follower is reachable. It equals the default time after
+	// which a stalled disk counts as failed.
 	ConfirmationTimeout = 10 * time.Second
 )
 
 // UnconfirmedReason is the reason why a leadership is unconfirmed.
 type UnconfirmedReason int
 
-// The reasons why a leadership is unconfirmed.
+// The reasons why a leadership is unconfirmed. LeadershipConfirmed means that there is none.
 const (
 	LeadershipConfirmed   UnconfirmedReason = iota
 	ProcessPaused                           // the process was paused, and may have been replaced meanwhile
@@ -38,25 +40,25 @@ func (d UnconfirmedReason) String() string {
 }
 
 // LeaseState holds the broker-wide facts that show whether this broker still leads its partitions:
-// process pauses, and contact with the controller and other brokers.
+// process pauses, and contact with the controller.
 type LeaseState struct {
 	Resumed               time.Time // when a pause of the process ended; zero once the controller has confirmed this broker
 	Confirmed             time.Time // see Leader.ControllerConfirmed; zero: never
-	LastControllerContact time.Time // when this broker was last in touch with a controller, and followed its log
+	LastControllerContact time.Time // when this broker last had contact with a controller and was receiving its log
 }
 
-// LeadershipStatus is the status of a leadership at one moment: confirmed, unconfirmed or expired. It
-// decides whether requests are served, wait or are refused.
+// LeadershipStatus is the status of a leadership at one moment: confirmed, unconfirmed or expired.
+// It determines whether requests are served, wait or are rejected.
 type LeadershipStatus struct {
-	// Reason is why the leadership is unconfirmed. Unless it is LeadershipConfirmed, every response that could
-	// be stale must wait.
+	// Reason is why the leadership is unconfirmed. Unless it is LeadershipConfirmed, every response
+	// that could be stale must wait.
 	Reason UnconfirmedReason
-	// Expired means that the leadership has expired: it is unconfirmed, and no confirmation is
-	// expected. Requests are then refused instead of waiting.
+	// Expired is set if the leadership is unconfirmed and no confirmation is expected. Requests are
+	// then rejected instead of waiting.
 	Expired bool
 	// NeedsController is set while the followers do not confirm the leadership. The caller must
-	// then ask the controller, even with LeadershipConfirmed, so that the controller's confirmation does not
-	// expire.
+	// then ask the controller, even if Reason is LeadershipConfirmed, so that the controller's
+	// confirmation does not expire.
 	NeedsController bool
 }
 
@@ -66,8 +68,8 @@ func (s LeadershipStatus) AllowsAppends() bool {
 	return s.Reason == LeadershipConfirmed || s.Reason == FollowersSilent && !s.Expired
 }
 
-// CheckLeadership returns the leadership's current status. ConfirmationTimeout counts from the first Check that found
-// the leadership unconfirmed.
+// CheckLeadership returns the leadership's current status. ConfirmationTimeout counts from the
+// first call that found the leadership unconfirmed.
 func (l *Leader) CheckLeadership(e LeaseState, now time.Time) LeadershipStatus {
 	l.ControllerConfirmed(e.Confirmed)
 	followed := l.followersConfirm(now)

@@ -7,8 +7,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A leader may lack committed records without knowing it. Every member of the ISR and the ELR has them all, so the leader
-// compares its log with each member's first fetch, and hands the leadership over to a member that is ahead.
+// A leader may be missing committed records without knowing it. Every member of the ISR and the ELR
+// has them all, so the leader compares its log with each member's first fetch, and transfers the
+// leadership to a member that is ahead.
 
 const (
 	// verifyWait is how long a leader that may have lost records at its log end waits for the other
@@ -31,7 +32,7 @@ type logEndVerification struct {
 	lastEpoch metadata.LeaderEpoch // see LeaderOptions.LastEpoch
 }
 
-// extraRecordsKind says what kind of records a follower has that the leader lacks.
+// extraRecordsKind classifies the records that a follower has and the leader does not.
 type extraRecordsKind int
 
 const (
@@ -82,11 +83,15 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, log Lea
 	return f.extraRecords != noExtraRecords
 }
 
-// shouldTransferTo reports whether a follower that is not eligible should lead: it has all of this log, and
-// committed records beyond it. That reveals a disk which went back in time without a trace. It is
-// too late once this leader has appended or deleted anything. After a power cut it is too late at
-// once: the coordinator may have settled its transactions by this log, and they keep their outcome.
-// After a recovery, any record may have been committed, and transactions end by what the logs say.
+// shouldTransferTo reports whether a follower that is not eligible should become the leader,
+// because it has all of this log and committed records beyond it. That reveals a leader whose disk
+// was rolled back without any other trace.
+//
+// The transfer is no longer possible once this leader has appended or deleted anything. After a
+// power loss it is not possible at all, because the coordinator may already have resolved
+// transactions from this log, and their outcomes must not change. After a metadata recovery, any of
+// the follower's records may have been committed, and the outcomes of transactions are determined
+// from the logs.
 func (l *Leader) shouldTransferTo(f *follower, x Fetch, a FetchResponse, log LeaderLog) bool {
 	committed := x.HighWatermark > l.end && !l.verification.powerLoss || recoveredBetween(f.lastEpoch, l.view.LeaderEpoch)
 	return f.mayJoinISR && l.end == l.epochStart && a.Diverging.End == l.end && committed &&
@@ -110,9 +115,9 @@ func (l *Leader) followerAhead() *follower {
 	return nil
 }
 
-// Verifying reports whether the leader must refuse appends: it is handing the leadership over, or
-// it may lack records at its log end and still waits for other replicas to fetch. The ISR does not
-// change meanwhile.
+// Verifying reports whether the leader must not accept appends, because it is transferring the
+// leadership, or because it may be missing records at its log end and is still waiting for other
+// replicas to fetch. The ISR does not change meanwhile.
 func (l *Leader) Verifying(now time.Time) bool {
 	if l.followerAhead() != nil {
 		return true
@@ -125,8 +130,9 @@ func (l *Leader) Verifying(now time.Time) bool {
 	})
 }
 
-// proposeSuccessor proposes a follower as the leader. The old leader stays in the ISR unless it is known to lack committed
-// records: a longer log usually holds only records that were in flight.
+// proposeSuccessor proposes a follower as the new leader. The old leader stays in the ISR unless it
+// is known to be missing committed records: the extra records of a longer log are usually just
+// those that were in flight.
 func (l *Leader) proposeSuccessor(to *follower) *Proposal {
 	successor := Member{Broker: to.broker, Incarnation: to.incarnation}
 	p := &Proposal{LeaderEpoch: l.view.LeaderEpoch, PartitionEpoch: l.view.PartitionEpoch, Successor: &successor}

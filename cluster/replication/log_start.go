@@ -5,43 +5,47 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// Only a leader raises a partition's log start, by retention or for DeleteRecords. Each log records
-// how far its start was raised so, as its agreed start. The highest agreed start counts, whichever
-// replica has it: a follower may have heard more of the last leader than the next leader has.
+// Only a leader raises a partition's log start offset, for retention or for DeleteRecords. Each log
+// records how far its start was raised in this way, as its agreed log start offset. The highest
+// agreed offset counts, whichever replica has it, because a follower may have received a later
+// value from the previous leader than the new leader has.
 //
-// A start above the agreed one proves nothing. Earlier releases let each replica delete by its own
-// settings and clock, so such a log may lack records. The replica that still has them decides, by
-// whether retention would keep them:
+// A log start offset above the agreed one cannot be trusted. Kafka and older releases let each
+// replica delete records according to its own settings and clock, so such a log may be missing
+// records. The replica that still has them checks whether retention would keep them. If it would:
 //
-//   - A leader has the follower copy its log again.
-//   - A follower takes the leadership over. If it was away, it may instead have missed a
-//     DeleteRecords, so it follows, but sets the records aside first.
+//   - A leader makes the follower rebuild its log.
+//   - A follower takes over the leadership. If it has been ineligible, it may instead have missed a
+//     DeleteRecords request, so it adopts the leader's offset, but quarantines the records first.
 //
-// From the phase Following on, a follower takes every start of its leader.
+// From the phase Following on, a follower adopts every log start offset of its leader.
 
-// LogStartInspector answers questions about the oldest records of a replica's own log. They may read the disk.
+// LogStartInspector examines the oldest records of a replica's own log. Its methods may read the
+// disk.
 type LogStartInspector interface {
-	// Retains reports whether retention would keep a record from offset from up to to, in a
+	// Retains reports whether retention would keep any record in the offset range [from, to), in a
 	// partition that ends at end.
 	Retains(from, to, end int64) (bool, error)
-	// SplitsBatch reports whether an offset lies inside a batch. Only DeleteRecords puts a start there.
+	// SplitsBatch reports whether an offset lies inside a batch. Only DeleteRecords sets the log
+	// start to such an offset.
 	SplitsBatch(offset int64) bool
 }
 
-// LogStartDecision is what a leader makes of a follower's log start. It holds only if the logs match.
+// LogStartDecision is a leader's decision about a follower's log start offset. It applies only if
+// the logs match.
 type LogStartDecision struct {
-	AdoptOffset int64 // the leader raises its own start to this offset
-	MustRebuild bool  // the follower must copy the log again, and its fetch does not count
+	AdoptOffset int64 // the leader raises its own log start to this offset
+	MustRebuild bool  // the follower must rebuild its log, and its fetch does not count
 	Wait        bool  // the follower gets the failure LeaderUnavailable
 }
 
-// CheckFollowerLogStart compares a follower's start with that of the leader's log, which ended at epochStart
-// when the leadership began.
+// CheckFollowerLogStart compares a follower's log start offset with that of the leader's log, which
+// ended at epochStart when the leadership began.
 func CheckFollowerLogStart(x Fetch, q FetchRequest, eligible bool, epochStart int64, log LogState, inspector LogStartInspector) (v LogStartDecision) {
-	// After a recovery, even a member of the ISR may have deleted offsets that are in use again.
+	// After a metadata recovery, even an ISR member may have deleted offsets that are in use again.
 	eligible = eligible && x.AgreedStart <= epochStart
-	// An empty log matches any other. Its start may be from before a loss, after which the offsets
-	// were given to new records.
+	// An empty log matches any other. Its start offset may predate a data loss, after which the
+	// offsets were assigned to new records.
 	if eligible || q.LastEpoch >= 0 {
 		v.AdoptOffset = x.AgreedStart
 	}
@@ -50,7 +54,7 @@ func CheckFollowerLogStart(x Fetch, q FetchRequest, eligible bool, epochStart in
 	}
 	switch from, to := max(log.Start, v.AdoptOffset), max(x.LogStart, x.AgreedStart); {
 	case to <= from:
-	case log.Archive.Tiered: // no release has let its followers raise their start by themselves
+	case log.Archive.Tiered: // no release lets the followers of a tiered topic raise their log start independently
 		v.MustRebuild = x.AgreedStart > from
 	case log.RetentionUnknown:
 		v.Wait = true
@@ -68,7 +72,7 @@ func (l *Leader) AdoptStart(offset int64) { l.adoptedStart = max(l.adoptedStart,
 // high watermark.
 func (l *Leader) AdoptedStart() int64 { return min(l.adoptedStart, l.hw) }
 
-// startComparison says how the start of a follower's log stands to the leader's.
+// startComparison is the result of comparing a follower's log start offset with the leader's.
 type startComparison struct {
 	state   startState
 	missing incomplete.Range // with leaderMaybeMissingOld, the records that only the follower has
@@ -77,14 +81,15 @@ type startComparison struct {
 type startState uint8
 
 const (
-	startAccepted         startState = iota // the follower takes the leader's start
-	startRetentionUnknown                   // the starts differ, and the retention in force is not known yet
-	followerMissingOld                      // the follower lacks records that retention keeps
-	leaderMissingOld                        // the leader lacks such records
-	leaderMaybeMissingOld                   // it lacks them, or has trimmed them while the follower was away
+	startAccepted         startState = iota // the follower adopts the leader's log start offset
+	startRetentionUnknown                   // the offsets differ, and the effective retention is not known yet
+	followerMissingOld                      // the follower is missing records that retention keeps
+	leaderMissingOld                        // the leader is missing such records
+	leaderMaybeMissingOld                   // the leader has lost them, or has trimmed them while the follower was ineligible
 )
 
-// compareStarts may read the disk. keep has the records that are set aside anyway.
+// compareStarts compares the two log start offsets, and may read the disk. The parameter quarantine
+// holds the records that are quarantined in any case.
 func (f *Follower) compareStarts(a FetchResponse, log LogState, end endComparison, quarantine QuarantineRange) startComparison {
 	missing := f.oldRecordsMissingOnLeader(a, log)
 	switch {
@@ -94,14 +99,15 @@ func (f *Follower) compareStarts(a FetchResponse, log LogState, end endCompariso
 		return startComparison{state: followerMissingOld}
 	case missing.Empty() || !quarantine.Empty() && quarantine.From <= missing.From || f.hasExpired(missing, a):
 		return startComparison{state: startAccepted}
-	// DeleteRecords waits for the ISR. It does not wait for the ELR, but its agreed start would show.
+	// DeleteRecords waits for the ISR. It does not wait for the ELR, but it would have raised the
+	// agreed log start offset.
 	case !f.leftISR || !f.leftELR:
 		return startComparison{state: leaderMissingOld}
 	}
 	return startComparison{leaderMaybeMissingOld, missing}
 }
 
-// extendQuarantine extends a Keep to the old records that a doubted leader lacks.
+// extendQuarantine extends a QuarantineRange to the old records that the leader may have lost.
 func (f *Follower) extendQuarantine(quarantine QuarantineRange, missing incomplete.Range, log LogState) QuarantineRange {
 	quarantine.Range = incomplete.Range{From: missing.From, To: log.End}
 	if quarantine.Loss == (incomplete.Loss{}) && !f.oftenTrimmed {
@@ -111,14 +117,16 @@ func (f *Follower) extendQuarantine(quarantine QuarantineRange, missing incomple
 	return quarantine
 }
 
-// OftenTrimmed returns View.OftenTrimmed. A mirror follows its source's start, and Kafka Streams
-// trims its repartition topics, for which it turns retention off.
+// OftenTrimmed returns the value of View.OftenTrimmed. A mirror topic follows the log start offset
+// of its source, and Kafka Streams trims its repartition topics, for which it turns retention off.
 func OftenTrimmed(im *metadata.Image, topic string, m *metadata.Partition) bool {
 	own := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
 	return m.Ingest != nil || own["retention.ms"] == "-1"
 }
 
-// oldRecordsMissingOnLeader returns the follower's records that the leader lacks above its agreed start.
+// oldRecordsMissingOnLeader returns the follower's records between the leader's agreed log start
+// offset and its actual one. The range is empty if the follower can adopt the leader's offset
+// without a check.
 func (f *Follower) oldRecordsMissingOnLeader(a FetchResponse, log LogState) incomplete.Range {
 	r := incomplete.Range{From: max(log.Start, a.AgreedStart), To: min(a.LogStart, log.End)}
 	followed := f.phase == Following || log.LastEpoch == a.Request.Epoch
@@ -133,8 +141,9 @@ func (f *Follower) hasExpired(r incomplete.Range, a FetchResponse) bool {
 	return err == nil && !retained
 }
 
-// newAgreedStart returns Action.AgreedStart. A start that the follower has already is agreed only as
-// far as the leader's is, unless it lies inside a batch and so comes from DeleteRecords.
+// newAgreedStart returns the value of Action.AgreedStart. If the follower has already reached the
+// leader's log start offset, that offset counts as agreed only as far as it does on the leader. The
+// exception is an offset inside a batch, which must come from DeleteRecords.
 func (a FetchResponse) newAgreedStart(log LogState) int64 {
 	if a.LogStart > log.Start || a.FirstBase < a.LogStart && a.LogStart < a.FirstEnd {
 		return a.LogStart

@@ -8,7 +8,8 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// fakeStartInspector is a log with batches of ten records, of which retention keeps those from an offset on.
+// fakeStartInspector is a log with batches of ten records, of which retention keeps those from a
+// given offset on.
 type fakeStartInspector struct {
 	keptFrom int64
 	err      error

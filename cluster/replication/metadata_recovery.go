@@ -7,36 +7,40 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// After `kctl cluster recover`, the metadata may have forgotten elections and changes of the ISR.
-// The jump in the leader epochs shows which records are older than that. For those, three things
-// that replication relies on do not hold:
+// After `kctl cluster recover`, elections and ISR changes may have been lost in the metadata
+// rollback. The jump in the leader epochs shows which records predate the recovery. For those
+// records, three assumptions of replication do not hold:
 //
-//  1. The leader may lack committed ones, so a follower keeps whatever it drops (quarantine.go).
-//  2. A member of the ISR may have committed ones in place of the leader's. It gives way, unless it
-//     only has more and the leader has not appended since.
-//  3. An epoch may have been given out twice, so equal epochs and offsets prove nothing.
-//     A follower therefore compares batches with its leader before its first fetch.
+//  1. The leader may be missing committed records, so a follower quarantines whatever it drops
+//     (quarantine.go).
+//  2. An ISR member may have committed records that differ from the leader's. The member truncates
+//     them, unless its log merely extends the leader's and the leader has not appended since.
+//  3. A leader epoch may have been assigned twice, so logs can differ although their epochs and
+//     offsets are equal. A follower therefore compares batches with its leader before its first
+//     fetch.
 
-// recoveryEpochGap is the distance between two leader epochs that shows a recovery. It is less than the
-// jump, because a log may have epochs that the metadata had forgotten.
+// recoveryEpochGap is the distance between two leader epochs that indicates a metadata recovery. It
+// is less than the jump that a recovery makes, because a log may have epochs that were lost in the
+// metadata rollback.
 const recoveryEpochGap = metadata.MinRecoveryEpochJump / 2
 
-// repeatedRecoveryEpochGap is the distance that suggests a second recovery of the same metadata, whose
-// jump is only a little longer than the first one's. Many elections look alike, so it only makes a
-// follower keep what it drops.
+// repeatedRecoveryEpochGap is the distance that suggests a second recovery of the same metadata,
+// whose jump is only a little larger than the first one's. A series of ordinary elections looks the
+// same, so this distance only makes a follower quarantine what it drops.
 const repeatedRecoveryEpochGap = 50
 
 func recoveredBetween(earlier, later metadata.LeaderEpoch) bool {
 	return earlier >= 0 && later-earlier >= recoveryEpochGap
 }
 
-// PredatesRecovery reports whether the log's last batch is from before a recovery.
+// PredatesRecovery reports whether the log's last batch is from before a metadata recovery.
 func (f *Follower) PredatesRecovery(log LogState) bool {
 	return !log.Ingesting && recoveredBetween(log.LastEpoch, f.Epoch)
 }
 
-// supersedes reports whether this log has records from after a recovery that a follower's last
-// batch predates. They may be acknowledged, so that follower must not take over.
+// supersedes reports whether this log has records from after a metadata recovery, while the
+// follower's last batch is from before it. Those records may be acknowledged, so that follower must
+// not become the leader.
 func (l *Leader) supersedes(f *follower) bool {
 	last := l.verification.lastEpoch
 	if l.end > l.epochStart {
@@ -51,7 +55,7 @@ func (l *Leader) AllFollowersMatched() bool {
 	return !slices.ContainsFunc(l.followers, func(f follower) bool { return f.end < 0 })
 }
 
-// LogSample describes a log at one offset.
+// LogSample describes a log and its batch at one offset.
 type LogSample struct {
 	Start, LocalStart, End int64
 	Epoch                  metadata.LeaderEpoch // of the offset; -1 if that is unknown
@@ -60,7 +64,7 @@ type LogSample struct {
 	Batch     incomplete.Range
 	Producer  int64
 	CRC       uint32
-	Rewritten bool // compaction has changed the batch, so its CRC says nothing
+	Rewritten bool // compaction has changed the batch, so its CRC cannot be compared
 }
 
 // Sampler reads a LogSample of one log.
@@ -70,7 +74,7 @@ type Sampler func(offset int64) (LogSample, error)
 type batchComparison struct {
 	own, leader  Sampler
 	mine, theirs LogSample // the latest ones
-	conflict     bool      // some difference is not the work of compaction
+	conflict     bool      // a difference was found that compaction does not explain
 	err          error
 }
 
@@ -91,10 +95,10 @@ func (c *batchComparison) matches(offset int64) bool {
 	return same
 }
 
-// CompareBatches compares the last batch that the follower and its leader should share. It returns ComparisonDone if
-// the leader epochs can decide the rest. Otherwise it finds the last equal batch, and returns
-// the action that removes what follows it. If compaction has only made those records impossible to
-// compare, their copy expires and no loss is told.
+// CompareBatches compares the last batch that the follower and its leader should share. It returns
+// ComparisonDone if the leader epochs can decide the rest. Otherwise it finds the last equal batch,
+// and returns the action that removes the records after it. If those records are merely impossible
+// to compare because of compaction, their stray log expires and no loss is reported.
 func (f *Follower) CompareBatches(log LogState, own, leader Sampler) (Action, error) {
 	c := batchComparison{own: own, leader: leader}
 	same := c.matches(log.End - 1)

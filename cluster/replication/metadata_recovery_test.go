@@ -11,8 +11,9 @@ import (
 
 const afterRecovery = metadata.MinRecoveryEpochJump + 1
 
-// logSpec is a log of epoch 1 with a batch of ten records for each letter. Compaction has removed a
-// batch that is spelled '.', and thinned a '?'. A '_' lies below the log start.
+// logSpec describes a log of epoch 1, with a batch of ten records for each character. Compaction
+// has removed a batch that is written '.', and some records of a '?'. A '_' lies below the log
+// start offset.
 type logSpec string
 
 func (s logSpec) sample(offset int64) (LogSample, error) {

@@ -11,14 +11,15 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// clusterModel runs the machines of three replicas over logs that are lists of numbers, with a controller that elects from the
-// in-sync set only and forgets, delays and loses what it likes. Nothing that was committed may ever be missing.
+// clusterModel runs the state machines of three replicas over logs that are lists of numbers. Its
+// controller elects only from the ISR, and delays or loses messages at random. No committed record
+// may ever be missing.
 type clusterModel struct {
 	t         *rapid.T
 	now       time.Time
 	image     View
 	replicas  map[metadata.BrokerID]*modelReplica
-	committed []entry // what some leader's high watermark has passed
+	committed []entry // the records that some leader's high watermark has passed
 	open      []*modelChange
 	next      int
 }
@@ -32,13 +33,13 @@ type modelReplica struct {
 	id     metadata.BrokerID
 	log    []entry
 	hw     int64
-	view   View // it may be an old one
+	view   View // may be out of date
 	lead   *Leader
 	follow *Follower
 	up     bool
 }
 
-// modelChange is a proposal on its way.
+// modelChange is a proposal in flight.
 type modelChange struct {
 	by *modelReplica
 	l  *Leader
@@ -76,7 +77,7 @@ func (w *clusterModel) recordHighWatermark(r *modelReplica, hw int64) {
 	w.check(r)
 }
 
-// check: what was committed is in the log of this leader as it was.
+// check verifies that this leader's log has all committed records, unchanged.
 func (w *clusterModel) check(r *modelReplica) {
 	n := min(int(r.hw), len(w.committed))
 	if !slices.Equal(r.log[:n], w.committed[:n]) {
@@ -138,7 +139,7 @@ func (w *clusterModel) act(r *modelReplica, a Action, records []entry) {
 	}
 }
 
-// fetch is one round trip that nothing interrupts but the schedule: question and answer may be of old images.
+// fetch runs one atomic round trip. The request and the response may be based on old images.
 func (w *clusterModel) fetch(r, from *modelReplica) {
 	if r.follow == nil || from.lead == nil || !r.up || !from.up {
 		return
@@ -159,7 +160,7 @@ func (w *clusterModel) fetch(r, from *modelReplica) {
 	}
 }
 
-// apply is the metadata machine: compare and set.
+// apply models the metadata state machine, which applies a change by compare-and-set.
 func (w *clusterModel) apply(c *modelChange) error {
 	p := c.p
 	if p.LeaderEpoch != w.image.LeaderEpoch || p.PartitionEpoch != w.image.PartitionEpoch {

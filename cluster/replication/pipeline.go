@@ -2,30 +2,30 @@ package replication
 
 import "time"
 
-// A follower keeps several fetches waiting at its leader, so that a response can leave at any time.
-// It has two connections for that. TCP delivers in order, so on a single one a small write would
-// wait behind the megabytes of its neighbours.
+// A follower keeps several fetches waiting at its leader, so that the leader can send a response at
+// any time. It uses two connections, called lanes. TCP delivers in order, so on a single connection
+// a small write would wait behind megabytes of other partitions' records.
 
-// Lane is one of the connections of a follower's session.
+// Lane identifies one of the two connections of a follower's fetch session.
 type Lane int8
 
 // The lanes of a session.
 const (
 	MainLane Lane = iota // all acknowledgements, and the responses that are small
-	BulkLane             // fetches that name nothing, and large responses
+	BulkLane             // fetches that list no partition, and large responses
 	NumLanes             // the number of lanes
 )
 
 const (
-	// mainLaneBytes bounds the unacknowledged records on the main lane. A partition may take
-	// half of what is left of it, so that there is always room for the smallest writes. With a
-	// smaller share, one producer's batches in flight would keep changing lanes, which costs CPU time.
+	// mainLaneBytes bounds the unacknowledged records on the main lane. A partition may use half of
+	// the remaining room, so that the smallest writes always fit. With a smaller share, one
+	// producer's batches in flight would keep changing lanes, which costs CPU time.
 	mainLaneBytes = 256 << 10
-	// responseGap is how much each unacknowledged response lengthens the pause before the next.
+	// responseGap is how much each unacknowledged response lengthens the delay before the next one.
 	responseGap = 400 * time.Microsecond
 )
 
-// Pipeline is what a leader knows of the responses on one lane.
+// Pipeline tracks the responses that a leader has in flight on one lane.
 type Pipeline struct {
 	acked   int64          // responses that the follower has handled
 	ackedAt time.Time      // when the last of those was begun
@@ -38,10 +38,10 @@ type openResponse struct {
 	bytes int
 }
 
-// Begin counts a response that is being made.
+// Begin counts a response that is being built.
 func (p *Pipeline) Begin(now time.Time) { p.open = append(p.open, openResponse{at: now}) }
 
-// Add counts records of the response that is being made.
+// Add counts record bytes of the response that is being built.
 func (p *Pipeline) Add(bytes int) {
 	p.open[len(p.open)-1].bytes += bytes
 	p.bytes += bytes
@@ -50,8 +50,8 @@ func (p *Pipeline) Add(bytes int) {
 // Responses returns the number of responses so far.
 func (p *Pipeline) Responses() int64 { return p.acked + int64(len(p.open)) }
 
-// Acknowledged records a fetch that the follower has sent after it had handled so many responses.
-// It returns a time before which that fetch cannot have been sent, or zero.
+// Acknowledged records a fetch that the follower sent after it had handled the given number of
+// responses. It returns a time before which that fetch cannot have been sent, or zero.
 func (p *Pipeline) Acknowledged(responses int64) (earliest time.Time) {
 	n := min(max(responses-p.acked, 0), int64(len(p.open)))
 	for _, r := range p.open[:n] {
@@ -62,10 +62,11 @@ func (p *Pipeline) Acknowledged(responses int64) (earliest time.Time) {
 	return p.ackedAt
 }
 
-// NextSendTime returns the earliest time for the next response with records. Without a pause, a busy
-// leader would use up the waiting fetches in a burst, and then stand still for a round trip. The
-// pause grows with the responses in flight, so it needs no estimate of the round trip: about 3 are
-// in flight in 2 ms, and 10 in 40 ms. A near follower gets one at a time, which saves CPU time.
+// NextSendTime returns the earliest time for the next response with records. Without a delay, a
+// busy leader would use up the waiting fetches in a burst, and then stall for a round trip. The
+// delay grows with the number of responses in flight, so it needs no estimate of the round-trip
+// time: about 3 are in flight at 2 ms, and 10 at 40 ms. A nearby follower gets one at a time, which
+// saves CPU time.
 func (p *Pipeline) NextSendTime() time.Time {
 	n := len(p.open)
 	if n == 0 {
@@ -74,7 +75,8 @@ func (p *Pipeline) NextSendTime() time.Time {
 	return p.open[n-1].at.Add(time.Duration(n) * responseGap)
 }
 
-// HasRoomFor reports whether the main lane has room for a partition with so many bytes to send.
+// HasRoomFor reports whether the main lane has room for a partition with the given number of bytes
+// to send.
 func (p *Pipeline) HasRoomFor(bytes int64) bool {
 	return bytes <= int64(max(mainLaneBytes-p.bytes, 0)/2)
 }

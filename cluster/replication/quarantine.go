@@ -2,70 +2,72 @@ package replication
 
 import "github.com/karstlog/karst/storage/incomplete"
 
-// No follower deletes committed records that its leader lacks. Its own high watermark shows most of
-// them, but it trails the leader's, and after a kill it is seconds old. So the leader's side counts
-// too: a incomplete.LossPoint that is new to the follower, a recovery, or a log end that is not verified.
+// A follower never deletes committed records that its leader is missing. Its own high watermark
+// identifies most of them, but it trails the leader's, and after a crash it is seconds old. The
+// follower therefore also considers three signs from the leader: a incomplete.LossPoint that is new to the
+// follower, a metadata recovery, and an unverified log end.
 
-// QuarantineRange names the end of a follower's log that must be copied aside before its Action. The zero Keep
-// names nothing.
+// QuarantineRange is the tail of a follower's log that must be copied into a stray log before an
+// Action is executed. The zero value is empty.
 type QuarantineRange struct {
 	incomplete.Range
-	// Loss is reported to the operator, who frees the copy. If it is zero, nothing suggests that the
-	// records were committed, and the copy may expire.
+	// Loss is reported to the operator, who decides when to delete the stray log. If it is zero,
+	// nothing suggests that the records were committed, and the stray log may expire.
 	Loss incomplete.Loss
 }
 
-// rangeToQuarantine returns what following would take from the log although the leader lacks it. The
-// records below recoveredAt may be from before a recovery of the metadata.
+// rangeToQuarantine returns the records that the follower would lose by matching the leader's log,
+// and that it must quarantine first. The records below recoveredAt may predate a metadata recovery.
 //
-// In the examples, the follower has the offsets 10-50 and a high watermark of 30. A range excludes its
-// end. A break is new (broken) if its epoch is later than that of the break in the follower's mark. A
-// new break affects the follower if the follower has no records from a later epoch, or if its holes
-// differ from those in the follower's mark.
+// In the examples, the follower has the offsets 10-50 and a high watermark of 30. A range excludes
+// its end. The leader's loss point is new (isNewLoss) if its epoch is later than that of the loss
+// point in the follower's mark. A new loss point affects the follower if the follower has no
+// records from a later epoch, or if its holes differ from those in the follower's mark.
 //
-// Three steps determine the range of records that the leader lacks (lacked). The later steps can only
-// widen it, and it never extends beyond the follower's local log.
+// Three steps determine the range of records that the leader is missing (missing). The later steps
+// can only widen it, and it never extends beyond the follower's local log.
 //
-//	step  records                            situation                    example                   lacked
-//	1     from the point of divergence       any leader change            the logs diverge at 40    40-50
-//	      (divergesAt), except those below    retention or DeleteRecords   the leader starts at 70   none
+//	step  records                            situation                    example                  missing
+//	1     from the point of divergence       any leader change            the logs diverge at 40   40-50
+//	      (divergesAt), except those below   retention or DeleteRecords   the leader starts at 70  none
 //	      the leader's log start             overtook the follower
-//	2     from the break's offset, if that   the leader lost its log      break at 40, and the      40-50
-//	      is below the leader's log start,   end, and has since deleted   leader starts at 70
+//	2     from the loss point, if that is    the leader lost its log      loss point at 40, and    40-50
+//	      below the leader's log start,      end, and has since deleted   the leader starts at 70
 //	      the logs do not match, and the     the offsets that it reused
 //	      follower has no later epoch
-//	3     the holes of a new break, if they  a repair dropped corrupt     holes at 22-24, and the   22-24
-//	      differ from the known holes        records from the leader      logs match
+//	3     the holes of a new loss point, if  a repair dropped corrupt     holes at 22-24, and the  22-24
+//	      they differ from the known holes   records from the leader      logs match
 //
-// The first row that applies then gives the result. The copy always extends from the start of lacked to
-// the follower's log end, so the example of step 3 copies 22-50.
+// The first row that applies then gives the result. The quarantined range always extends from the
+// start of missing to the follower's log end, so the example of step 3 quarantines 22-50.
 //
-//	condition                   situation                             example   copy    Loss
-//	end is unclear              stale metadata or a failed fetch;               none    none
-//	                            decide removes no records
-//	end is committed            an ISR or ELR member would lose                 none    none
-//	                            committed records; decide refuses
-//	lacked is empty             the logs match, or the leader has               none    none
-//	                            deleted the records on purpose
-//	lacked starts below the     an unclean election, or a leader      20-50     20-50   certain
-//	high watermark              with a new or repaired disk
-//	a break affects the         the same, but the follower's high     40-50     40-50   possible
-//	follower                    watermark may be out of date
-//	lacked starts below         `kctl cluster recover` may have       40-50     40-50   possible
-//	recoveredAt                 elected a replica that was behind
-//	the leader is Unverified    it may have lost its log end, as in   40-50     40-50   none, so the
-//	                            a power loss, without knowing it                        copy may expire
-//	otherwise                   an ordinary failover; the records     40-50     none    none
-//	                            were never committed
+//	condition                    situation                             missing  result  Loss
+//	end is endUnknown            stale metadata or a failed fetch;              none    none
+//	                             decide removes no records
+//	end is endDivergedCommitted  an ISR or ELR member would lose                none    none
+//	                             committed records; decide keeps them
+//	missing is empty             the logs match, or the leader has              none    none
+//	                             deleted the records on purpose
+//	missing starts below the     an unclean election, or a leader      20-50    20-50   certain
+//	high watermark               with a new or repaired disk
+//	a loss point affects the     the same, but the follower's high     40-50    40-50   possible
+//	follower                     watermark may be out of date
+//	missing starts below         `kctl cluster recover` may have       40-50    40-50   possible
+//	recoveredAt                  elected a replica that was behind
+//	the leader is Unverified     it may have lost its log end, as in   40-50    40-50   none, so the stray
+//	                             a power loss, without knowing it                       log may expire
+//	otherwise                    an ordinary failover; the records     40-50    none    none
+//	                             were never committed
 func (a FetchResponse) rangeToQuarantine(end endComparison, log LogState, recoveredAt int64) QuarantineRange {
 	if end.state == endUnknown || end.state == endDivergedCommitted {
 		return QuarantineRange{}
 	}
 	first, known := max(log.Start, log.LocalStart), log.Mark.LossPoint
 	isNewLoss := a.LossPoint.Epoch > known.Epoch
-	// A log with later epochs has been in step with a leader since that break.
+	// A log with later epochs has already matched a leader's log since that loss point.
 	affected := isNewLoss && int32(log.LastEpoch) <= a.LossPoint.Epoch
-	// Below its start, the leader has deleted the records, unless it never had them.
+	// The leader has deleted the records below its log start offset on purpose, unless it never had
+	// them.
 	missing := incomplete.Range{From: max(first, end.divergesAt, a.leaderStart()), To: log.End}
 	if affected && a.LossPoint.Offset < a.leaderStart() && end.state != endMatches {
 		missing.From = min(missing.From, max(first, a.LossPoint.Offset))

@@ -1,27 +1,27 @@
 package replication
 
-// A leader does not wait for a follower's acknowledgement before it sends more records. The records
-// that it sends from one fetch offset on form a run, in which each response continues the one
-// before. The follower numbers the runs. It stays in a run as long as it appends every response
-// whole, and its fetches then only acknowledge. After anything else, such as an error, a truncation
-// or a response that does not continue its log, it begins a new run, and drops what is still in
-// flight of the old one.
+// A leader does not wait for a follower's acknowledgement before it sends more records. The
+// responses that it sends from one fetch offset on form a run, in which each response continues the
+// previous one. The follower numbers the runs. It stays in a run as long as it appends every
+// response completely, and its fetches then serve only as acknowledgements. After anything else,
+// such as an error, a truncation or a response that does not continue its log, it begins a new run,
+// and drops the responses of the old run that are still in flight.
 //
-// Only the offset in a fetch tells the leader what a follower has. Nothing here moves the high
-// watermark.
+// The leader learns which records a follower has only from the offset in a fetch. Nothing in this
+// file advances the high watermark.
 
-// SendGrant is what a follower's fetch says about its run. The zero Grant allows one response with
-// records for each fetch.
+// SendGrant is the flow control state in a follower's fetch: its current run, and how much the
+// leader may send ahead. The zero value allows one response with records for each fetch.
 type SendGrant struct {
 	Run      int64 // positive, and never used twice in a session
 	Received int64 // bytes of records that the follower has appended in this run
-	Ahead    int32 // the leader sends on while fewer bytes than this are unacknowledged
+	Ahead    int32 // the leader keeps sending while fewer bytes than this are unacknowledged
 }
 
 // Sender is the leader's side of the runs of one follower in one partition.
 type Sender struct {
 	grant SendGrant
-	next  int64 // the offset of the next response; NoOffset until the follower has acknowledged all
+	next  int64 // the offset of the next response; NoOffset until the follower has acknowledged everything
 	sent  int64 // bytes of records in this run
 }
 
@@ -37,7 +37,7 @@ func (s *Sender) Fetched(from int64, g SendGrant) {
 	s.grant = g
 }
 
-// RunPosition is the place of a response in a run.
+// RunPosition is the position of a response in a run.
 type RunPosition struct{ Run, From int64 }
 
 // Next returns the position of the next response.
@@ -62,8 +62,9 @@ func (s *Sender) Sent(at RunPosition, next int64, bytes int) {
 // Receiver is the follower's side of its runs in one partition.
 type Receiver struct{ run, received int64 }
 
-// NextGrant returns the Grant of the next fetch, and begins the run fresh if none is under way. A run's
-// first response comes alone, so that a follower that keeps failing is not flooded.
+// NextGrant returns the SendGrant for the next fetch. If no run is in progress, it begins one with
+// the number fresh. The first response of a run is sent alone, so that a follower that keeps
+// failing is not flooded.
 func (r *Receiver) NextGrant(fresh int64, ahead int32) SendGrant {
 	if r.run == 0 {
 		r.run = fresh
@@ -74,9 +75,10 @@ func (r *Receiver) NextGrant(fresh int64, ahead int32) SendGrant {
 	return SendGrant{Run: r.run, Received: r.received, Ahead: ahead}
 }
 
-// RequestFor returns the request that a response at a position stands for. Follower.HandleResponse
-// ignores the response unless that is the follower's next request. The result is false for a
-// response of an ended run, which may be meant for a log that has since been truncated or replaced.
+// RequestFor returns the request that corresponds to a response at the given position.
+// Follower.HandleResponse ignores the response unless that is the follower's next request. The
+// second result is false for a response of an ended run, which may be meant for a log that has
+// since been truncated or rebuilt.
 func (r *Receiver) RequestFor(at RunPosition, next FetchRequest) (FetchRequest, bool) {
 	next.From = at.From
 	return next, at.Run == r.run

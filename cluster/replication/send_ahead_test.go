@@ -59,7 +59,8 @@ func TestReceiverAcceptsOnlyResponsesOfCurrentRun(t *testing.T) {
 	}
 }
 
-// A leader that always has records, with followers at a distance, never runs out of waiting fetches.
+// A leader that always has records to send never runs out of waiting fetches, even if its followers
+// are far away.
 func TestPipelineSpreadsResponsesOverTheRoundTrip(t *testing.T) {
 	for trip, most := range map[time.Duration]int{2 * time.Millisecond: 3, 40 * time.Millisecond: 11, 250 * time.Millisecond: 26} {
 		var p Pipeline

@@ -6,61 +6,77 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A stray is a log that a broker has set aside instead of deleting it, because it may be the last
-// copy of its records. It is deleted before its week is over only with a proof that it is not needed.
+// A stray log is a log that a broker has quarantined instead of deleting it, because it may be the
+// last copy of its records. It is deleted in less than a week only if there is evidence that it is
+// not needed.
 
-// StrayRetention says what becomes of a stray.
+// StrayRetention is the decision on how long a broker retains a stray log. DecideStrayRetention
+// makes it as follows:
+//
+//   - StrayKeep applies to a log that contains the file karst.keep. The broker creates this file
+//     when the partition loses committed records, unless the topic allows unclean elections.
+//   - StrayPending applies to the old log of a rebuilt replica, until the new log is in sync. It
+//     also applies to the log of a replica that was reassigned while its broker was fenced, until
+//     all replicas are in sync. An ordinary reassignment leaves no stray log.
+//   - StrayDelete applies after that pending period: to the old log of a rebuilt replica if the
+//     leader has lost none of its records, and to the log of a reassigned replica if the leader has
+//     all its records. Both are also deleted with their topic.
+//   - StrayExpire applies to all other stray logs, such as a corrupt log, or a log whose deletion
+//     would leave only one replica, which has not been checked for corruption.
 type StrayRetention int
 
-// The fates. The first two are not final.
+// The retention decisions. The first two are not final.
 const (
-	StrayAskLeader StrayRetention = iota // get StrayInfo.Coverage, and call DecideStrayRetention again
-	StrayPending                         // call DecideStrayRetention again later
-	StrayKeep                            // it stays until a person frees it
-	StrayExpire                          // it stays for a week
-	StrayDelete                          // it goes now
+	StrayAskLeader StrayRetention = iota // set StrayInfo.Coverage from the leader's response, and decide again
+	StrayPending                         // retain the log for now, and decide again later
+	StrayKeep                            // retain the log until an operator prunes it
+	StrayExpire                          // delete the log after a week
+	StrayDelete                          // delete the log now
 )
 
-// ReassignmentKind says how a replica has left its broker.
+// ReassignmentKind indicates whether and how a replica was reassigned away from its broker.
 type ReassignmentKind uint8
 
-// The departures.
+// The kinds of reassignment.
 const (
 	NotReassigned ReassignmentKind = iota
 	Reassigned
-	// ReassignedUnchecked says that the move has left one replica, which it has not copied. Only copying
-	// verifies checksums, so that replica may be damaged although it is in sync.
+	// ReassignedUnchecked means that the reassignment has left a single replica, which existed
+	// before. Only replicating a log verifies its checksums, so that replica may be corrupt
+	// although it is in sync.
 	ReassignedUnchecked
 )
 
-// StrayCoverage is a leader's answer to whether the replicas have all records of a stray. They do if the
-// leader has committed the stray's last leader epoch up to the stray's end. By the same test a
-// follower knows that its log is a prefix of the leader's (KIP-101). Brokers send these values.
+// StrayCoverage is a leader's report on whether the replicas have all records of a stray log. They
+// do if the leader has committed the stray log's last leader epoch up to the stray log's end. A
+// follower uses the same test to learn that its log is a prefix of the leader's (KIP-101). Brokers
+// send these values to each other.
 type StrayCoverage string
 
-// The answers.
+// The values of StrayCoverage.
 const (
 	Covered              StrayCoverage = "held"
 	CoveragePending      StrayCoverage = "not yet" // replicas are out of sync
 	NotCovered           StrayCoverage = "lacking" // the extra records were probably never acknowledged
-	CommittedRecordsLost StrayCoverage = "lost"    // the partition has lost committed records that the stray may have
+	CommittedRecordsLost StrayCoverage = "lost"    // the partition has lost committed records that the stray log may have
 )
 
-// StrayInfo holds what a broker knows about one of its strays.
+// StrayInfo holds what a broker knows about one of its stray logs.
 type StrayInfo struct {
 	Broker      metadata.BrokerID
 	HasKeepFile bool
-	// ServedInThisRun says that the log was in service in this run of the broker. Why an older one
-	// was set aside is not stored.
+	// ServedInThisRun is set if the log was in service during this run of the broker. The broker
+	// does not store why it quarantined a log, so it does not know that for older ones.
 	ServedInThisRun bool
-	// RebuildIndex is the metadata index at which a follower began to copy this log again, or 0.
-	// ImageIndex is that of the image behind the fields below. A start replays older images.
+	// RebuildIndex is the metadata index at which a follower began to rebuild this log, or 0.
+	// ImageIndex is the index of the image from which the fields below come. It can be lower,
+	// because a broker replays older images at startup.
 	RebuildIndex, ImageIndex uint64
 
-	Partition             *metadata.Partition // nil if the image lacks it
+	Partition             *metadata.Partition // nil if the partition is not in the image
 	AllowsUncleanElection bool                // the topic allows unclean elections
-	// The broker has itself applied these changes. That the image lacks a replica proves nothing, since
-	// a recovery of the metadata may have forgotten it.
+	// These are set only if the broker has itself applied the deletion or the reassignment. A
+	// replica that is merely absent from the image may have been lost in a metadata rollback.
 	TopicDeleted bool
 	Reassignment ReassignmentKind
 
@@ -68,7 +84,8 @@ type StrayInfo struct {
 	Coverage StrayCoverage
 }
 
-// DecideStrayRetention decides what becomes of a stray. The reason is a clause for the operator.
+// DecideStrayRetention decides how long a stray log is retained. The reason is a clause that is
+// shown to the operator.
 func DecideStrayRetention(s StrayInfo) (retention StrayRetention, reason string) {
 	m, rebuilt := s.Partition, s.RebuildIndex > 0
 	deleted := m == nil && s.TopicDeleted && (s.ServedInThisRun || rebuilt)
@@ -96,7 +113,7 @@ func DecideStrayRetention(s StrayInfo) (retention StrayRetention, reason string)
 		return StrayExpire, lastCopyReason
 	case rebuilt && len(m.ISR) < 2:
 		return StrayExpire, "it is the previous log of a rebuilt replica, kept because only one replica is in sync"
-	case rebuilt: // the follower has set aside what the leader lacked, before it replaced the log
+	case rebuilt: // any records missing on the leader were quarantined before the rebuild
 		return StrayDelete, "its replica was rebuilt or reassigned"
 	case s.Coverage != Covered:
 		return StrayPending, "the log will be deleted once all replicas are in sync"

@@ -1,21 +1,21 @@
 package replication
 
-// TailState records whether the end of a replica's log has been compared with another replica's since
-// the broker started. Recovery cannot detect a file that was truncated exactly between two batches;
-// only such a comparison can. A clean stop proves nothing here: the file may have been truncated
-// before the previous start.
+// TailState records whether the end of a replica's log has been compared with another replica's
+// since the broker started. Log recovery cannot detect a file that was truncated exactly between
+// two batches; only such a comparison can. A clean shutdown is no guarantee, because the file may
+// have been truncated before the previous startup.
 //
-// A Tail outlives leader epochs. The zero Tail is verified.
+// A TailState persists across leader epochs. The zero value is verified.
 type TailState struct {
 	unverified bool
 	led        bool     // the replica has led since it last followed
 	inherited  EpochEnd // if led is set: the log's last epoch and end before the replica's own appends
 }
 
-// UnverifiedTail returns the Tail of a log that was found at a start, or recreated empty.
+// UnverifiedTail returns the TailState of a log that was found at startup, or was recreated empty.
 func UnverifiedTail() TailState { return TailState{unverified: true} }
 
-// Verified reports whether the log is known to lack nothing at its end.
+// Verified reports whether it is known that no records are missing at the end of the log.
 func (t TailState) Verified() bool { return !t.unverified }
 
 // beginLeadership records where the log ends when a leadership begins.
@@ -31,14 +31,14 @@ func (t TailState) shorterThan(q FetchRequest) bool {
 	return t.led && (q.LastEpoch > t.inherited.Epoch || q.LastEpoch == t.inherited.Epoch && q.From > t.inherited.End)
 }
 
-// CaughtUp reports whether the log lacks nothing at its end after an Append action that wrote the
-// given number of bytes: it has reached the leader's high watermark, and has all records of earlier
-// leader epochs.
+// CaughtUp reports whether no records are missing at the end of the log after an Append action that
+// wrote the given number of bytes: the log has reached the leader's high watermark, and has all
+// records of earlier leader epochs.
 func (f *Follower) CaughtUp(a Action, bytes int, log LogState) bool {
 	return log.End >= a.HighWatermark && (bytes == 0 || log.LastEpoch == f.Epoch)
 }
 
-// VerifyTailIfCaughtUp verifies the log's Tail if the log has caught up.
+// VerifyTailIfCaughtUp marks the log's tail as verified if the log has caught up.
 func (f *Follower) VerifyTailIfCaughtUp(a Action, bytes int, log LogState, tail *TailState) {
 	if f.CaughtUp(a, bytes, log) {
 		*tail = TailState{}

@@ -19,7 +19,7 @@ const offsetsPerCall = 10_000
 // LostError means that a retained log is gone or corrupt.
 type LostError struct{ error }
 
-// BrokerErrors has the error of each broker that has not answered.
+// BrokerErrors holds the error of each broker that has not responded successfully.
 type BrokerErrors map[metadata.BrokerID]error
 
 // IDs returns the brokers in order.
@@ -58,8 +58,8 @@ func (s *Service) callBroker(ctx context.Context, to metadata.BrokerID, q *wire.
 	return a, nil
 }
 
-// callAllBrokers calls all brokers, after they have applied the metadata that this one has. It omits the
-// brokers of the previous release, which retain nothing.
+// callAllBrokers calls all brokers. Each of them first applies the metadata that this broker has.
+// Brokers of the previous release are omitted, because they retain nothing.
 func (s *Service) callAllBrokers(ctx context.Context, q *wire.PbRetainedRequest) (responses, BrokerErrors) {
 	im, levels := s.o.Image(), s.o.Levels()
 	q.MetadataIndex = im.Index()
@@ -97,7 +97,7 @@ func request(action wire.PbRetainedRequest_Action, id uuid.UUID, name string) *w
 func (s *Service) List(ctx context.Context, wanted []string) ([]*Topic, BrokerErrors) {
 	q := &wire.PbRetainedRequest{Action: wire.PbRetainedRequest_LIST}
 	for _, name := range wanted {
-		id, _ := uuid.Parse(name) // zero for a name that is no id
+		id, _ := uuid.Parse(name) // zero if the string is a name and not an id
 		q.Topics = append(q.Topics, &wire.PbRetainedRequest_Topic{Id: id[:], Name: name})
 	}
 	all, failed := s.callAllBrokers(ctx, q)
@@ -121,9 +121,9 @@ func (s *Service) Describe(ctx context.Context, id uuid.UUID) (*Topic, BrokerErr
 	return t, failed
 }
 
-// Verify checks every batch of a broker's retained log, and returns what can be read of it. Its
-// Bytes may include records below its Start. localStart is above Start if records are only in the
-// object store.
+// Verify checks every batch of a broker's retained log, and describes the readable part. The
+// result's Bytes may include records below its Start. localStart is above Start if some records are
+// only in the object store.
 func (s *Service) Verify(ctx context.Context, broker metadata.BrokerID, id metadata.PartitionID,
 ) (_ metadata.UndeletedLog, localStart int64, _ error) {
 	q := request(wire.PbRetainedRequest_VERIFY, id.Topic, "")
@@ -138,8 +138,8 @@ func (s *Service) Verify(ctx context.Context, broker metadata.BrokerID, id metad
 	}, l.LocalStart, nil
 }
 
-// Read returns the next batches of a broker's retained log from an offset on, or none if no record
-// is left before the offset before.
+// Read returns the next batches of a broker's retained log in the offset range [from, before), or
+// none if no record is left in that range.
 func (s *Service) Read(ctx context.Context, broker metadata.BrokerID, id metadata.PartitionID, from, before int64,
 ) ([]byte, error) {
 	q := request(wire.PbRetainedRequest_READ, id.Topic, "")
@@ -148,7 +148,7 @@ func (s *Service) Read(ctx context.Context, broker metadata.BrokerID, id metadat
 	return a.GetBatches(), err
 }
 
-// Purge erases deleted topics, given by id and name, on all brokers that answer.
+// Purge erases deleted topics, given by id and name, on all brokers that respond.
 func (s *Service) Purge(ctx context.Context, topics map[uuid.UUID]string) BrokerErrors {
 	q := &wire.PbRetainedRequest{Action: wire.PbRetainedRequest_PURGE}
 	for id, name := range topics {
@@ -158,8 +158,8 @@ func (s *Service) Purge(ctx context.Context, topics map[uuid.UUID]string) Broker
 	return failed
 }
 
-// SaveOffsets stores the offsets of a deleted topic with its retained logs. It fails if no broker
-// has stored them, and a broker that may have logs has not answered.
+// SaveOffsets stores the committed offsets of a deleted topic with its retained logs. It fails if
+// no broker has stored them, and a broker that may have logs has not responded.
 func (s *Service) SaveOffsets(ctx context.Context, topic uuid.UUID, offsets []*wire.PbRetainedOffset) error {
 	if s.o.Grace() == 0 {
 		return nil
@@ -199,7 +199,7 @@ func (s *Service) StaleGroups(ctx context.Context, id uuid.UUID, name string) (g
 	if s.o.Observer.wasLastWithName(id, name) {
 		return nil
 	}
-	// FlushOffsets has reported the coordinators that do not answer.
+	// FlushOffsets has already reported the coordinators that do not respond.
 	all, _ := s.callAllBrokers(ctx, request(wire.PbRetainedRequest_ASSIGNED_GROUPS, id, name))
 	for _, a := range all {
 		for _, id := range a.Groups {

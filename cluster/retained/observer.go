@@ -20,7 +20,8 @@ type Observer struct {
 		sync.Mutex
 		deletions map[uuid.UUID]*deletion
 		outcomes  []outcome
-		// lastWithName has the topic that had a name last, for some of the deleted topics.
+		// lastWithName maps a name to the topic that had it last. It covers only some of the
+		// deleted topics.
 		lastWithName map[string]uuid.UUID
 	}
 }
@@ -49,7 +50,7 @@ func NewObserver(self metadata.BrokerID) *Observer {
 	return o
 }
 
-// Observe is for quorum.Options.OnChange.
+// Observe records the effects of one metadata command. Pass it as quorum.Options.OnChange.
 func (o *Observer) Observe(before, after *metadata.Image, c metadata.Command, topics []metadata.TopicChange) {
 	if decided, ok := c.(metadata.PrepareTxn); ok {
 		t, _ := after.Txn(decided.ID)
@@ -63,7 +64,8 @@ func (o *Observer) Observe(before, after *metadata.Image, c metadata.Command, to
 	}
 }
 
-// noteNames updates lastWithName. A snapshot, which is not exact, can hide a topic's whole life.
+// noteNames updates lastWithName. exact is false for a snapshot, which can hide both the creation
+// and the deletion of a topic.
 func (o *Observer) noteNames(topics []metadata.TopicChange, exact bool) {
 	const maxNames = 10_000
 	o.mu.Lock()
@@ -78,7 +80,8 @@ func (o *Observer) noteNames(topics []metadata.TopicChange, exact bool) {
 	}
 }
 
-// wasLastWithName reports whether a deleted topic is known to be the last one that had a name.
+// wasLastWithName reports whether a deleted topic is known to be the last one that had the given
+// name.
 func (o *Observer) wasLastWithName(topic uuid.UUID, name string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()

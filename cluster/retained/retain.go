@@ -23,9 +23,10 @@ const (
 // maxPartitions bounds the memory that a corrupt record can make a broker allocate.
 const maxPartitions = 1 << 24
 
-// Retain is for replica.Options.Retain. It retains the logs of a topic whose deletion this process
-// has applied. That a topic is missing from the metadata proves nothing, because a recovery of the
-// metadata may have lost it. The caller removes the logs that are not retained.
+// Retain implements replica.Options.Retain. It retains the logs of a topic whose deletion this
+// process has applied. A topic that is merely absent from the metadata does not count as deleted,
+// because it may have been lost in a metadata rollback. The caller removes the logs that are not
+// retained.
 func (s *Service) Retain(topic uuid.UUID, logs []storage.FoundLog) {
 	d := s.o.Observer.deletionOf(topic)
 	if d == nil || s.o.Grace() == 0 {
@@ -81,7 +82,7 @@ func (s *Service) recordOf(d *deletion, l storage.FoundLog) *wire.PbRetainedLog 
 
 // dropEmptyTopics deletes the logs of the topics that are empty on all brokers. A broker retains
 // empty logs if it does not have all partitions, because a restore must distinguish an empty
-// partition from a lost one. If a broker does not answer, the logs stay until they expire.
+// partition from a lost one. If a broker does not respond, the logs stay until they expire.
 func (s *Service) dropEmptyTopics(ctx context.Context) {
 	s.mu.Lock()
 	topics := s.mu.maybeEmpty

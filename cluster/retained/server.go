@@ -17,10 +17,12 @@ import (
 )
 
 const (
-	// callTimeout limits a call to one broker, and verificationWait how long a call waits for a verification.
+	// callTimeout limits a call to one broker, and verificationWait limits how long a call waits
+	// for a verification.
 	callTimeout, verificationWait = 5 * time.Second, time.Second
 	readBytes                     = 4 << 20
-	// maxUntruncatedName is a length up to which a topic's name is complete in the name of a retained log.
+	// maxUntruncatedName is a length up to which a topic's name appears in full in the directory
+	// name of a retained log.
 	maxUntruncatedName = 200
 )
 
@@ -140,12 +142,13 @@ func (s *Service) purge(ctx context.Context, topics []*wire.PbRetainedRequest_To
 	return s.o.Dirs.PurgeTopics(ctx, ids)
 }
 
-// isNamed reports whether the topic name in the name of a directory stands for a topic.
+// isNamed reports whether the topic name in a directory name, which may be truncated, matches a
+// topic.
 func isNamed(inDir, topic string) bool {
 	return inDir == topic || len(inDir) > maxUntruncatedName && strings.HasPrefix(topic, inDir)
 }
 
-// verification is a verification of a log. Its other fields are valid once done is closed.
+// verification is the verification of one log. Its other fields are valid once done is closed.
 type verification struct {
 	done       chan struct{}
 	ends       commitlog.ShutdownState
@@ -153,8 +156,10 @@ type verification struct {
 	err        error
 }
 
-// verifyAndRead verifies a log, also before a read, because the broker may have restarted since the
-// restore was planned. That can take longer than a call may, so the caller repeats a busy call.
+// verifyAndRead verifies a log, and reads from it if the request is a READ. A read needs the
+// verification too, because the broker may have restarted since the restore was planned. Verifying
+// can take longer than a call may. The response is then marked as busy, and the caller repeats the
+// call.
 func (s *Service) verifyAndRead(ctx context.Context, topic uuid.UUID, q *wire.PbRetainedRequest,
 	a *wire.PbRetainedAnswer,
 ) error {

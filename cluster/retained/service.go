@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/storage"
 )
 
-// Replicas is the metadata as the broker's replicas have applied it. *replica.Set implements it.
+// Replicas gives access to the metadata that the broker's replicas have applied. *replica.Set
+// implements it.
 type Replicas interface {
 	Image() *metadata.Image
 	WaitApplied(ctx context.Context, index uint64) error
@@ -27,7 +28,7 @@ type Groups interface {
 	RestoreOffsets(ctx context.Context, topic uuid.UUID, name string, offsets []*wire.PbRetainedOffset) error
 }
 
-// Options names the parts that a Service uses.
+// Options holds the dependencies of a Service.
 type Options struct {
 	Observer *Observer
 	Dirs     *storage.Dirs
@@ -35,12 +36,14 @@ type Options struct {
 	Image    func() *metadata.Image // the newest one, which the replicas may not have applied yet
 	Levels   func() metadata.LevelSupport
 	Grace    func() time.Duration // karst.delete.grace
-	// LogsIntact reports whether the last run of the broker has left the logs of a topic complete.
+	// LogsIntact reports whether the previous run of the broker has left the logs of a topic
+	// complete.
 	LogsIntact func(topic string) bool
 	Logger     *slog.Logger
 }
 
-// Service is one broker's part in retaining deleted topics.
+// Service retains the logs of deleted topics on one broker, and queries the other brokers for
+// theirs.
 type Service struct {
 	// These are set before Run. They are built later, because they use the Service.
 	Replicas Replicas
@@ -50,7 +53,7 @@ type Service struct {
 	self          metadata.BrokerID
 	ready         chan struct{} // closed when Run begins
 	verifiers     *tasks.Group  // the verifications
-	verifications sync.Map      // of *check, by *storage.RetainedLog
+	verifications sync.Map      // *storage.RetainedLog to *verification
 	writing       sync.Mutex    // held while notes are written
 
 	mu struct {
@@ -71,7 +74,7 @@ func (s *Service) Grace() time.Duration { return s.o.Grace() }
 // RestoreChanged must be called whenever the state of the restore changes in the metadata.
 func (s *Service) RestoreChanged() { timeutil.Wake(s.o.Observer.wake) }
 
-// batchDelay lets one round of Run serve many deletions.
+// batchDelay lets one iteration of Run handle many deletions.
 const batchDelay = 100 * time.Millisecond
 
 // Run does the work that follows deletions and restores, until ctx ends. The replicas must have
@@ -110,7 +113,8 @@ func (s *Service) dropUndeleted(ctx context.Context) {
 	}
 }
 
-// Pinned reports whether a running undelete copies a partition from the retained log of a broker.
+// Pinned reports whether a running undelete is reading a partition from the retained log of the
+// given broker.
 func Pinned(im *metadata.Image, broker metadata.BrokerID, topic uuid.UUID, partition int32) bool {
 	r := metadata.RestoreOf(im)
 	return r.IsUndelete() && r.InProgress() && r.Topics[0].Source == topic && uint(partition) < uint(len(r.Undeleted)) &&

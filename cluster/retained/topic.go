@@ -12,14 +12,14 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Topic is a deleted topic, as far as the brokers that have answered still retain it.
+// Topic is a deleted topic, merged from the retained logs of the brokers that have responded.
 type Topic struct {
 	ID                uuid.UUID
 	Name              string
 	ReplicationFactor int
 	Settings          map[string]string
 	Deleted           time.Time
-	// Logs has the retained logs of each partition, the best one first.
+	// Logs holds the retained logs of each partition, the best one first.
 	Logs [][]Log
 
 	// Only Service.Describe sets these. FreeBytes is the space for a restore on each broker, if all
@@ -75,7 +75,7 @@ func topicOf(id uuid.UUID, logs []Log) *Topic {
 	return t
 }
 
-// Bytes returns the size of the best copy of each partition.
+// Bytes returns the total size of the best log of each partition.
 func (t *Topic) Bytes() (n int64) {
 	for _, logs := range t.Logs {
 		if len(logs) > 0 {
@@ -85,7 +85,7 @@ func (t *Topic) Bytes() (n int64) {
 	return n
 }
 
-// TimeLeft returns the time until the best copy of a partition expires.
+// TimeLeft returns the time until the best log of any partition expires.
 func (t *Topic) TimeLeft() time.Duration {
 	var left []int64
 	for _, logs := range t.Logs {

@@ -40,7 +40,7 @@ type Client struct {
 // Client returns a Client for a broker. It connects at its first use, and again after an error.
 func (l *Transport) Client(to metadata.BrokerID) *Client { return &Client{transport: l, to: to} }
 
-// Call sends a request and waits for the response. Errors as Transport.Call.
+// Call sends a request and waits for the response. It returns the same errors as Transport.Call.
 func (c *Client) Call(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	body, _, err := c.Do(ctx, req)
 	if err != nil {
@@ -66,7 +66,7 @@ func (c *Client) Do(ctx context.Context, req kmsg.Request) (body []byte, version
 	return body, req.GetVersion(), nil
 }
 
-// ensureConnected returns the connection, after dialling it when need be.
+// ensureConnected returns the connection, and dials first if there is none.
 func (c *Client) ensureConnected(ctx context.Context) (net.Conn, error) {
 	c.mu.Lock()
 	conn, closed := c.mu.conn, c.mu.closed
@@ -78,7 +78,7 @@ func (c *Client) ensureConnected(ctx context.Context) (net.Conn, error) {
 		if conn.(*monitoredConn).socket.isOpen() {
 			return conn, nil
 		}
-		c.closeConn(conn) // it has ended while it was idle, which need not fail this call
+		c.closeConn(conn) // it was closed while idle, which need not fail this call
 	}
 	conn, err := c.transport.Dial(ctx, c.to, KafkaStream)
 	if err != nil {
@@ -133,7 +133,7 @@ func roundTrip(ctx context.Context, conn net.Conn, x roundTripArgs) (body, in []
 	cut := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // ends reads and writes
 	defer func() {
 		if !cut() {
-			err = ctx.Err() // even after a response, because the deadline has spoilt the connection
+			err = ctx.Err() // even after a response, because the deadline has made the connection unusable
 		}
 	}()
 	if err := conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
@@ -164,7 +164,7 @@ func (c *Client) Close() error {
 	return c.mu.conn.Close()
 }
 
-// CallAddr is Call to the process at addr, on a Join stream of its own.
+// CallAddr is Call to the process at addr, on a new JoinStream connection.
 func (l *Transport) CallAddr(ctx context.Context, addr string, req kmsg.Request) (kmsg.Response, error) {
 	conn, _, err := l.DialAddr(ctx, addr, JoinStream)
 	if err != nil {

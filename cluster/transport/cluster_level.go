@@ -17,13 +17,15 @@ func (l *Transport) LevelOf(m metadata.Member) metadata.Level {
 	return metadata.UnknownLevel
 }
 
-// SetLevelCheck sets the function that refuses peers by their level, on streams of all kinds in both directions. It must not block.
+// SetLevelCheck sets the function that rejects peers by their cluster level, on streams of all
+// kinds in both directions. The function must not block.
 func (l *Transport) SetLevelCheck(admit func(peer metadata.Member, supports metadata.Level) error) {
 	l.levelCheck.Store(&admit)
 }
 
-// checkLevel rejects a peer below metadata.MinLevel by itself, because a starting broker opens
-// connections before it can call SetLevelCheck.
+// checkLevel checks a peer's cluster level. It rejects a level below metadata.MinLevel even without
+// a level check function, because a starting broker opens connections before it can call
+// SetLevelCheck.
 func (l *Transport) checkLevel(own, peer Identity) error {
 	var err error
 	if peer.Level < metadata.MinLevel {
@@ -38,7 +40,8 @@ func (l *Transport) checkLevel(own, peer Identity) error {
 	return &IdentityError{Want: own, Have: peer, Reason: err.Error()}
 }
 
-// tooOldError must say what to do, because the old broker may log nothing.
+// tooOldError returns the error for a peer below the minimum level. It includes the fix, because
+// the old broker may log nothing.
 func tooOldError(peer Identity) error {
 	who := fmt.Sprint("broker ", peer.Broker)
 	if peer.Incarnation.IsZero() {
@@ -48,7 +51,8 @@ func tooOldError(peer Identity) error {
 		"them together, or upgrade only that broker if the others are already upgraded", who)
 }
 
-// ownIdentity returns Options.Identity, with this build's cluster level filled in if it has none.
+// ownIdentity returns the result of Options.Identity, with this build's cluster level filled in if
+// it has none.
 func (l *Transport) ownIdentity() Identity {
 	h := l.o.Identity()
 	if h.Level == metadata.UnknownLevel {

@@ -22,20 +22,21 @@ const (
 	writeTimeout = 5 * time.Second
 	// Queued frames are batched into writes of about writeBytes.
 	writeBytes = 64 << 10
-	// The bounds of the backoff before a connection that KeepConnected maintains is dialled again.
+	// The bounds of the backoff before a connection that KeepConnected maintains is redialled.
 	minRedial = 20 * time.Millisecond
 	maxRedial = time.Second
 )
 
-// Call sends a request over the shared control connection to a broker, dialling it if necessary, and waits for the response. Calls
-// are pipelined. After *ConnRefusedError, *UnreachableError, *IdentityError or *BusyError nothing was sent. After *ConnLostError or ctx's
-// error the request may have been received.
+// Call sends a request over the shared control connection to a broker, dialling it if necessary,
+// and waits for the response. Calls are pipelined. After *ConnRefusedError, *UnreachableError,
+// *IdentityError or *BusyError, nothing was sent. After *ConnLostError or the error of ctx, the
+// request may have been received.
 func (l *Transport) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 	return l.controlConnTo(to).call(ctx, req)
 }
 
-// CallUrgent is Call over a second connection, for requests that are answered at once. A peer serves
-// the calls of one connection in order, so a slow one holds up all that follow it.
+// CallUrgent is Call over a second connection, for requests that get an immediate response. A peer
+// serves the calls of one connection in order, so a slow call delays all that follow it.
 func (l *Transport) CallUrgent(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 	return l.controlConnFor(controlKey{to: to, urgent: true}).call(ctx, req)
 }
@@ -154,7 +155,8 @@ func (c *controlConn) dial() {
 	c.mu.dialing = nil
 }
 
-// KeepConnected replaces the set of brokers to which a control connection stays open, so that their exit is detected at once.
+// KeepConnected replaces the set of brokers to which a control connection stays open, so that the
+// exit of their processes is detected immediately.
 func (l *Transport) KeepConnected(ids []metadata.BrokerID) {
 	l.mu.Lock()
 	want := map[metadata.BrokerID]bool{}
@@ -238,7 +240,7 @@ type pipelinedConn struct {
 // pendingCall is a call that waits for a response. The channel has capacity 1.
 type pendingCall struct {
 	req       kmsg.Request
-	responses chan []byte // the body
+	responses chan []byte // receives the response body
 }
 
 func (l *Transport) newPipelinedConn(conn net.Conn, to metadata.BrokerID) (*pipelinedConn, error) {
@@ -340,7 +342,7 @@ func (p *pipelinedConn) readResponses() error {
 		select {
 		case w.responses <- body:
 		default:
-			return errFrame // the peer has answered one request twice
+			return errFrame // the peer has responded twice to one request
 		}
 	}
 }
@@ -372,8 +374,9 @@ func (p *pipelinedConn) writeRequests() error {
 }
 
 // Probe is Call over a connection that carries nothing else, one call at a time. resent reports
-// that TCP had to send a packet again meanwhile, on systems that tell. After an error the next
-// probe dials anew, so it does not queue behind a packet that cannot pass.
+// that TCP retransmitted a packet during the call, on systems that expose this. After an error the
+// next probe dials a new connection, so that it does not queue behind a packet that cannot be
+// delivered.
 func (l *Transport) Probe(ctx context.Context, to metadata.BrokerID, req kmsg.Request,
 ) (_ kmsg.Response, resent bool, _ error) {
 	p, err := l.controlConnFor(controlKey{to: to, probes: true}).ensureConnected(ctx)

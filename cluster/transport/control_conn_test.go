@@ -6,8 +6,9 @@ import (
 	"testing/synctest"
 )
 
-// Who waits for a dial may come to look at its outcome only when the connection has broken again and another caller dials
-// anew: there is neither a connection nor an error then, but still something to wait for.
+// By the time that a waiter checks the outcome of a dial, the connection may have broken and
+// another caller may be dialling again. There is then neither a connection nor an error, so the
+// waiter must wait for the new dial.
 func TestDialWaiterRetriesIfConnectionBreaksImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &controlConn{to: 2}

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// dropAllPackets makes one socket drop every packet, as if its machine had vanished.
+// dropAllPackets makes one socket drop every packet, as if its machine had crashed.
 func dropAllPackets(t *testing.T, c syscall.Conn) {
 	t.Helper()
 	raw, err := c.SyscallConn()
@@ -44,7 +44,7 @@ func TestStreamsAreResetForDeadPeerButNotPausedPeer(t *testing.T) {
 			_, in := streamBetween(t, b, a)
 			for _, s := range b.watchedSockets() {
 				dropAllPackets(t, s.tcp)
-				_ = s.tcp.SetKeepAlive(false) // a vanished machine sends nothing either
+				_ = s.tcp.SetKeepAlive(false) // a dead machine sends nothing either
 				s.cause.Store(&errReplaced)   // nor does it reset anything
 			}
 			_, _ = out.Write([]byte{1})
@@ -92,7 +92,7 @@ func TestStreamIsDrainedOnlyWhenThePeerHasAllItsBytes(t *testing.T) {
 func TestDialSwitchesToNewBrokerAddress(t *testing.T) {
 	w := &testNetwork{}
 	var plain net.ListenConfig
-	plain.SetMultipathTCP(false) // such a listener takes no filter
+	plain.SetMultipathTCP(false) // an MPTCP listener accepts no socket filter
 	old, err := plain.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

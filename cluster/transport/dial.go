@@ -35,11 +35,13 @@ func (l *Transport) Dial(ctx context.Context, to metadata.BrokerID, kind byte) (
 	}
 }
 
-// errNoBrokerID refuses a process that may turn out to be another broker, and would keep the stream.
+// errNoBrokerID rejects a process that has no broker id yet. It may turn out to be a different
+// broker, and the stream would then stay connected to the wrong one.
 var errNoBrokerID = errors.New("the process at this address is still starting and has no broker id yet")
 
-// connectBroker is connect, and checks who answers. An outdated name may lead to another broker,
-// which has been given the old IP address. Then it tries the address from Options.Locate.
+// connectBroker is like connect, but verifies that the expected broker responds. A stale DNS record
+// may lead to another broker that has been given the old IP address. In that case, connectBroker
+// tries the address from Options.Locate.
 func (l *Transport) connectBroker(ctx context.Context, to metadata.BrokerID, r route, kind byte) (dialResult, error) {
 	try := func(dial dialFunc) (dialResult, error) {
 		s, err := l.connect(ctx, r.addr, kind, dial)
@@ -80,8 +82,8 @@ func (l *Transport) DialAddr(ctx context.Context, addr string, kind byte) (net.C
 	return s.conn, s.peer, nil
 }
 
-// IsListening reports whether a broker's port accepts a TCP connection. The kernel does that for a
-// process that gets no CPU time, too.
+// IsListening reports whether a broker's port accepts a TCP connection. The kernel accepts
+// connections even for a process that gets no CPU time.
 func (l *Transport) IsListening(ctx context.Context, id metadata.BrokerID) bool {
 	addr, ok := l.o.Addr(id)
 	if !ok {
@@ -108,7 +110,8 @@ func (l *Transport) dialError(to metadata.BrokerID, addr string, err error) erro
 	return &UnreachableError{Broker: to, Addr: addr, Err: err}
 }
 
-// dialResult is a new stream. After a failure, ip and peer say how far the dial has come.
+// dialResult is a newly dialled stream. After a failure, ip and peer are set if the dial got that
+// far.
 type dialResult struct {
 	conn   net.Conn
 	socket *socket
@@ -161,7 +164,7 @@ func (l *Transport) connectOnce(ctx context.Context, addr string, kind byte, dia
 	return dialResult{c, l.watchSocket(nc, peer), ip, peer}, nil
 }
 
-// monitoredConn is a stream that notifies the link when it breaks, unless this side closed it.
+// monitoredConn is a stream that notifies the transport when it breaks, unless this side closed it.
 type monitoredConn struct {
 	net.Conn
 	socket      *socket
@@ -194,8 +197,9 @@ func (w *monitoredConn) Drained() bool {
 	return err == nil && state.drained
 }
 
-// reportIfBroken returns err, or the reason for which the link has reset the socket. A reset is no
-// sign that the peer's process has exited.
+// reportIfBroken records a broken connection and returns err. If the transport itself has reset the
+// socket, it only returns the reason for the reset, which is no evidence that the peer's process
+// has exited.
 func (w *monitoredConn) reportIfBroken(err error) error {
 	if err == nil || w.closed.Load() {
 		return err

@@ -11,10 +11,10 @@ import (
 	"github.com/karstlog/karst/internal/util/neterr"
 )
 
-// A peer that cannot be dialled is usually restarting, and its callers retry without logging. A
-// failure that lasts has a cause which the operator must remove: a name that does not resolve or
-// leads to the wrong machine, a firewall, a certificate. So the link keeps the last reason for each
-// address, and logs it once it has lasted.
+// A peer that cannot be dialled is usually restarting, and callers retry without logging. A
+// persistent failure has a cause that the operator must fix, such as a name that does not resolve
+// or leads to the wrong machine, a firewall, or a certificate. So the transport keeps the last
+// reason for each address, and logs it once the failure has lasted for failureLogDelay.
 
 const (
 	failureLogDelay = 5 * time.Second
@@ -32,7 +32,7 @@ type dialFailures struct {
 type dialFailure struct {
 	reason      string
 	logged      string // the reason that was last logged
-	tlsRejected bool   // the reason is a refused TLS handshake
+	tlsRejected bool   // the reason is a rejected TLS handshake
 	first, last time.Time
 }
 
@@ -54,7 +54,8 @@ func (fs *dialFailures) recordDial(addr string, err error, now time.Time) (reaso
 		f.first = now
 	}
 	f.last = now
-	// A peer that refuses a certificate closes the connection, and its alert is sometimes lost.
+	// A peer that rejects a certificate closes the connection, and its TLS alert is sometimes lost.
+	// So a plain close does not overwrite that reason.
 	if !f.tlsRejected || neterr.KnownReason(err) != neterr.ReasonClosed {
 		f.reason, f.tlsRejected = neterr.Reason(err), isTLSRejection(err)
 	}

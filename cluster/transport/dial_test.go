@@ -17,7 +17,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// dialByName behaves as the address says.
+// dialByName is a fake dial function whose behaviour depends on the address.
 func dialByName(ctx context.Context, addr string) (net.Conn, error) {
 	switch addr {
 	case "silent":
@@ -138,8 +138,8 @@ func TestTheAddressFromGossipIsDialledWhenANameIsStale(t *testing.T) {
 	}
 }
 
-// A refusal proves that a process has exited, and gossip may run on a network without the cluster
-// port.
+// A refused connection is evidence that a process has exited, but gossip may run on a network
+// without the cluster port. So the fallback address must neither produce nor hide that error.
 func TestFallbackAddressDoesNotAffectExitDetection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for name, gossip := range map[string]string{"unreachable": "refuses", "refuses": "silent"} {
@@ -153,7 +153,7 @@ func TestFallbackAddressDoesNotAffectExitDetection(t *testing.T) {
 	})
 }
 
-// Two brokers have swapped their addresses, and the one that answers is still starting.
+// Two brokers have swapped their addresses, and the one that responds is still starting.
 func TestProcessWithoutIDIsNotMistakenForBroker(t *testing.T) {
 	var w testNetwork
 	a := w.start(t, setup{id: 1})

@@ -38,10 +38,11 @@ func (e *UnreachableError) Error() string {
 
 func (e *UnreachableError) Unwrap() error { return e.Err }
 
-// IdentityError means that the process which answered is not the one that was meant, or that it refused this one.
+// IdentityError means that the process which responded is not the expected one, or that one side
+// rejected the other in the handshake.
 type IdentityError struct {
 	Want, Have Identity
-	Reason     string // tells the operator what to do
+	Reason     string // explains what the operator must do
 }
 
 func (e *IdentityError) Error() string { return e.Reason }
@@ -58,7 +59,8 @@ func (e *ConnLostError) Error() string {
 
 func (e *ConnLostError) Unwrap() error { return e.Err }
 
-// BusyError refuses a request while too many requests on the same connection wait for a response.
+// BusyError means that a request was rejected because too many requests on the same connection are
+// waiting for a response.
 type BusyError struct {
 	Broker  metadata.BrokerID
 	Waiting int

@@ -24,12 +24,13 @@ const (
 
 var errFrame = errors.New("malformed response from another broker")
 
-// appendRequest writes a request in its version, with its size in front.
+// appendRequest appends a request to b, with its size prefix.
 func appendRequest(b []byte, req kmsg.Request, correlation int32) []byte {
 	return kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID)).AppendRequest(b, req, correlation)
 }
 
-// readFrame reads a frame into buf, which grows with what arrives.
+// readFrame reads a frame into buf. The buffer grows as data arrives, and not to the declared size
+// in advance.
 func readFrame(r io.Reader, buf []byte, maxBytes int) ([]byte, error) {
 	var size [4]byte
 	if _, err := io.ReadFull(r, size[:]); err != nil {
@@ -65,7 +66,7 @@ func splitResponse(b []byte, req kmsg.Request) (correlation int32, body []byte, 
 	return correlation, body, err
 }
 
-// skipTags passes over tagged fields (KIP-482).
+// skipTags skips tagged fields (KIP-482).
 func skipTags(b []byte) ([]byte, error) {
 	count, n := binary.Uvarint(b)
 	if n <= 0 || count > uint64(len(b)) {

@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// FuzzHandshake: bytes of a stranger are a greeting or an error, and a greeting is written as it was read.
+// Arbitrary bytes decode to a handshake message or an error, and a decoded message encodes to the
+// same bytes.
 func FuzzHandshake(f *testing.F) {
 	full := handshakeMessage{identity: Identity{ClusterID: cluster, Broker: 3, Incarnation: uuid.UUID{1, 2}, Generation: 7}, rejected: true, reason: "two clusters"}
 	f.Add(full.append(nil))
@@ -28,7 +29,8 @@ func FuzzHandshake(f *testing.F) {
 	})
 }
 
-// FuzzResponse: whatever a peer answers, reading it ends in an answer or an error, in memory that arrives.
+// Arbitrary bytes from a peer yield a response or an error, and memory is allocated only for data
+// that has arrived.
 func FuzzResponse(f *testing.F) {
 	resp := kmsg.NewPtrFindCoordinatorResponse()
 	resp.SetVersion(3)

@@ -12,21 +12,23 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Identity is the identity of a process.
+// Identity identifies a broker process in the handshake.
 type Identity struct {
 	ClusterID   uuid.UUID         // zero: not known yet
 	Broker      metadata.BrokerID // valid only if Incarnation is not zero
-	Incarnation uuid.UUID         // this start of the process; zero: not known yet
+	Incarnation uuid.UUID         // this run of the process; zero: not known yet
 	Generation  uint64            // raised by each recovery from a lost quorum; 0: not known yet
 	Level       metadata.Level    // the highest cluster level that it supports
 }
 
-// A greeting is the dialer's kind byte and hello, then the acceptor's hello with its verdict. Each hello has its length in
-// front (u16), so that a later release may add to it:
+// In the handshake, the dialer sends the stream's kind byte and its handshake message. The acceptor
+// responds with its own message, which also accepts or rejects the stream. Each message has a u16
+// length prefix, so that a later release can append fields:
 //
-//	version u8 · cluster id 16 · broker i32 · incarnation 16 · generation u64 · refused u8 · length u16 and reason · level u16
+//	version u8 · cluster id 16 · broker i32 · incarnation 16 · generation u64 · rejected u8 · length u16 and reason · level u16
 //
-// A hello without the level is still decoded, so that checkLevel can explain its rejection.
+// A message without the level is still decoded, so that checkLevel can explain why the peer is
+// rejected.
 const (
 	handshakeVersion    = 1
 	handshakeFixedBytes = 1 + 16 + 4 + 16 + 8 + 1 + 2
@@ -35,7 +37,8 @@ const (
 	maxReason           = 1 << 10
 )
 
-// handshakeMessage is a handshake message. Only the acceptor sets refused and reason.
+// handshakeMessage is one side's message in the handshake. Only the acceptor sets rejected and
+// reason.
 type handshakeMessage struct {
 	identity Identity
 	rejected bool
@@ -60,7 +63,7 @@ func (g handshakeMessage) append(b []byte) []byte {
 	return binary.BigEndian.AppendUint16(b, uint16(g.identity.Level))
 }
 
-// decodeHandshake decodes a greeting without its length prefix.
+// decodeHandshake decodes a handshake message without its length prefix.
 func decodeHandshake(b []byte) (handshakeMessage, error) {
 	if len(b) < handshakeFixedBytes {
 		return handshakeMessage{}, fmt.Errorf("the peer's handshake message is too short: %d bytes", len(b))
@@ -86,7 +89,8 @@ func decodeHandshake(b []byte) (handshakeMessage, error) {
 	return g, nil
 }
 
-// readHandshake reads exactly one greeting, and leaves the bytes after it on the connection.
+// readHandshake reads exactly one handshake message, and leaves the bytes after it on the
+// connection.
 func readHandshake(r io.Reader) (handshakeMessage, error) {
 	var size [2]byte
 	if _, err := io.ReadFull(r, size[:]); err != nil {
@@ -147,7 +151,8 @@ func (l *Transport) dialHandshake(c net.Conn, kind byte) (Identity, error) {
 	if err != nil {
 		return Identity{}, err
 	}
-	// Run the local check even if the peer has refused: it may find that this process must stop.
+	// Run the local check even if the peer has rejected the stream, because the check may find that
+	// this process must stop.
 	if err := l.checkCompatible(own, g.identity, kind); err != nil {
 		return g.identity, err
 	}

@@ -11,20 +11,23 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// peerState tracks a broker's process. The process has exited if a connection to it broke and its port then refuses connections, or
-// if another process responds there. A break or a refusal alone is not enough: networks fail, and a port may never have been open.
+// peerState tracks a broker's process. The process has exited if a connection to it broke and a new
+// connection then fails with ECONNREFUSED, or if another process responds on its port. Neither a
+// broken connection nor ECONNREFUSED is sufficient alone: networks fail, and a port may never have
+// been open.
 type peerState struct {
-	incarnation uuid.UUID      // identifies the broker's process that answered last
+	incarnation uuid.UUID      // the incarnation that responded last
 	level       metadata.Level // the highest cluster level that it supports
 	broken      bool           // a connection to the broker broke, and none was made since
 	reported    bool           // the OnProcessExit callbacks were called
 }
 
-// exitProbeDelays is the backoff for redialling a broker whose connection broke, while it neither responds nor refuses.
+// exitProbeDelays is the backoff for redialling a broker whose connection broke, while it neither
+// responds nor refuses the connection.
 var exitProbeDelays = []time.Duration{0, 50 * time.Millisecond, 150 * time.Millisecond, 500 * time.Millisecond}
 
-// OnProcessExit adds a callback that is called once for each process that has exited; see peerState. It runs on a goroutine of the link
-// and must not block.
+// OnProcessExit adds a callback that is called once for each process that has exited; see
+// peerState. It runs on a goroutine of the transport and must not block.
 func (l *Transport) OnProcessExit(f func(id metadata.BrokerID, incarnation uuid.UUID)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -69,8 +72,8 @@ func (l *Transport) recordBrokenConn(id metadata.BrokerID, incarnation uuid.UUID
 }
 
 // probeForExit redials a broker whose connection broke, to find out whether its process has exited.
-// Dial records the result. A process that is exiting may still accept the connection, so probe then
-// watches it for a while.
+// Dial records the result. A process that is exiting may still accept the connection, so staysOpen
+// then watches it for a while.
 func (l *Transport) probeForExit(id metadata.BrokerID) {
 	for _, delay := range exitProbeDelays {
 		if !timeutil.Sleep(l.stop, delay) {
@@ -85,12 +88,12 @@ func (l *Transport) probeForExit(id metadata.BrokerID) {
 	}
 }
 
-// staysOpen watches the probe's connection until KeepConnected has had time to redial, and then closes it.
-// If the peer closes it first, staysOpen records the break and returns false.
+// staysOpen watches the probe's connection until KeepConnected has had time to redial, and then
+// closes it. If the peer closes it first, staysOpen records the break and returns false.
 func (l *Transport) staysOpen(w *monitoredConn) bool {
 	if !l.registerConn(w.Conn) {
 		_ = w.Close()
-		return true // the link has stopped
+		return true // the transport has stopped
 	}
 	defer l.unregisterConn(w.Conn)
 	_ = w.SetReadDeadline(time.Now().Add(maxRedial))

@@ -17,15 +17,15 @@ import (
 
 // A broker advertises a host name but listens on one IP address, and the name may resolve to
 // several. net.Dialer tries each address of a family for two seconds, which is the whole handshake
-// timeout. If the first address did not answer, the broker could therefore never be reached. So
+// timeout. If the first address did not respond, the broker could therefore never be reached. So
 // this file dials the addresses in overlapping attempts.
 //
-// The last attempt goes to the address from Options.Locate. A pod that restarts gets a new address,
-// and name servers answer with the old one for up to half a minute.
+// The last attempt goes to the fallback address from Options.Locate. A pod that restarts gets a new
+// address, and name servers return the old one for up to half a minute.
 
 const (
 	nextAddressDelay = 100 * time.Millisecond
-	// lookupTimeout leaves time to dial the address from Options.Locate while no name server answers.
+	// lookupTimeout leaves time to dial the address from Options.Locate if no name server responds.
 	lookupTimeout = time.Second
 	// fallbackTimeout is how long the address from Options.Locate can delay the failure of a dial.
 	fallbackTimeout = 300 * time.Millisecond
@@ -62,7 +62,7 @@ func (l *Transport) locate(addr string) string {
 	return l.o.Locate(addr)
 }
 
-// route is where a broker is believed to be.
+// route holds the known addresses of a broker.
 type route struct {
 	addr    string // from Options.Addr
 	located string // from Options.Locate
@@ -75,8 +75,8 @@ func (l *Transport) routeTo(id metadata.BrokerID) (route, bool) {
 
 var errAddressChanged = errors.New("the broker has a new address")
 
-// dialUnlessMoved is dialTCP, but gives up with errAddressChanged as soon as the broker turns up elsewhere.
-// A vanished machine would hold the dial until its timeout.
+// dialUnlessMoved is like dialTCP, but fails with errAddressChanged as soon as the broker's address
+// changes. Otherwise, a dial to a machine that no longer exists would block until its timeout.
 func (l *Transport) dialUnlessMoved(ctx context.Context, id metadata.BrokerID, r route) (net.Conn, error) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -96,8 +96,9 @@ func (l *Transport) dialUnlessMoved(ctx context.Context, id metadata.BrokerID, r
 	return c, err
 }
 
-// asFallback hides how an attempt at the address hint fails. The broker need not listen there, so
-// neither a refusal nor silence says anything about its process.
+// asFallback wraps dial so that it hides how an attempt at the fallback address fails. The broker
+// need not listen there, so neither a refused connection nor a timeout is evidence about its
+// process.
 func asFallback(fallback string, dial dialFunc) dialFunc {
 	return func(ctx context.Context, addr string) (net.Conn, error) {
 		if addr != fallback {
@@ -172,8 +173,8 @@ func dialFirst(ctx context.Context, addrs []string, dial dialFunc) (net.Conn, er
 		}
 		return conns[0], nil
 	}
-	// Report a timeout rather than a refused connection. A refusal would count as proof that the
-	// process has exited, but it may be listening at the address that did not answer.
+	// Report a timeout rather than a refused connection. The latter would count as evidence that
+	// the process has exited, but it may be listening at the address that did not respond.
 	for _, err := range errs {
 		if slow, ok := errors.AsType[net.Error](err); ok && slow.Timeout() {
 			return nil, err

@@ -40,8 +40,9 @@ func (l *Transport) dialTLS(nc net.Conn, addr string) (net.Conn, error) {
 	return c, err
 }
 
-// isTLSRejection reports whether the dialer has refused the peer's certificate, or has got a TLS
-// alert. In TLS 1.3, the alert about its own certificate comes only with the first read.
+// isTLSRejection reports whether the dialer has rejected the peer's certificate, or has received a
+// TLS alert. In TLS 1.3, the alert about the dialer's own certificate arrives only with the first
+// read.
 func isTLSRejection(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && op.Op == "remote error" || errors.As(err, new(*tls.CertificateVerificationError))

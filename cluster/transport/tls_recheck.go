@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// TLS checks a certificate once, and connections between brokers last for months. Whoever stole a
-// certificate would keep a broker's permissions after the certificate was revoked or its authority
-// was removed. So the link remembers each peer's certificates, and checks them again when the
-// trusted authorities or revocations have changed.
+// TLS checks a certificate only once, and connections between brokers last for months. Somebody who
+// stole a certificate would keep a broker's permissions after the certificate was revoked or its CA
+// was removed. So the transport remembers each peer's certificates, and checks them again when the
+// trusted CAs or revocation lists have changed.
 
 // tlsConnSet is the set of open TLS connections. The zero value is empty.
 type tlsConnSet struct {
@@ -39,8 +39,8 @@ func (c *trackedTLSConn) Close() error {
 	return c.Conn.Close()
 }
 
-// trackTLSConn remembers a connection whose greeting has succeeded, until it is closed. It checks
-// the peer once more, because a RecheckCertificates during the handshake has missed it.
+// trackTLSConn remembers a connection whose handshake has succeeded, until it is closed. It checks
+// the peer once more, because a RecheckCertificates call during the handshake would have missed it.
 func (l *Transport) trackTLSConn(c net.Conn) error {
 	secure, ok := c.(*tls.Conn)
 	if !ok {
@@ -60,8 +60,8 @@ func (l *Transport) trackTLSConn(c net.Conn) error {
 	return nil
 }
 
-// RecheckCertificates closes the connections whose peer the current TLS configuration would refuse. Brokers
-// with a renewed certificate connect again at once.
+// RecheckCertificates closes the connections whose peer the current TLS configuration would reject.
+// Brokers with a rotated certificate reconnect immediately.
 func (l *Transport) RecheckCertificates() {
 	l.tlsConns.mu.Lock()
 	open := maps.Clone(l.tlsConns.conns)

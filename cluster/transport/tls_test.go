@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// testCA makes certificates.
+// testCA issues certificates.
 type testCA struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
@@ -43,7 +43,7 @@ func newTestCA(t testing.TB) *testCA {
 	return a
 }
 
-// config is mutual: both sides show a certificate of this authority.
+// config returns a mutual TLS configuration with a certificate from this CA.
 func (a *testCA) config(t testing.TB) func() *tls.Config {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -67,8 +67,8 @@ func (a *testCA) config(t testing.TB) func() *tls.Config {
 	return func() *tls.Config { return config }
 }
 
-// TestMutualTLS: brokers with a certificate of the same authority talk; others, with another one or none, do not get as
-// far as the greeting.
+// Brokers with certificates from the same CA can connect. Brokers with another certificate or none
+// fail before the cluster handshake.
 func TestMutualTLS(t *testing.T) {
 	w := &testNetwork{}
 	ours, theirs := newTestCA(t), newTestCA(t)
@@ -102,7 +102,8 @@ func TestMutualTLS(t *testing.T) {
 	}
 }
 
-// Neighbouring steps of a rolling change talk to each other. A bad certificate is no reason to fall back to plain text.
+// Brokers in adjacent stages of a rolling TLS change can connect. A bad certificate must not cause
+// a fallback to plain text.
 func TestAllowPlainPermitsRollingTLSChange(t *testing.T) {
 	w, ours := &testNetwork{}, newTestCA(t)
 	off := w.start(t, setup{id: 1})

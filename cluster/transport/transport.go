@@ -1,6 +1,15 @@
-// Package transport implements the cluster port: one TCP address for RaftStream, for internal requests in KafkaStream's framing, and for joining
-// nodes. In a handshake the dialer names the kind of stream and its identity. Except on join streams, both sides check that they
-// belong to the same cluster.
+// Package transport implements the cluster port, the single TCP port on which brokers talk to each
+// other. It carries RaftStream, internal requests in KafkaStream's framing, join requests and requests of the
+// web console.
+//
+// Each connection, called a stream, begins with a handshake in which the dialer sends the kind of
+// stream and both sides exchange their Identity. Except on join streams, both sides check that they
+// belong to the same cluster. Transport.Listener returns the accepted streams of one kind.
+//
+// Transport.Call pipelines requests over one shared control connection for each broker, and a
+// Client has a dedicated connection. The transport also detects that a peer's process has exited
+// (see peerState), and resets the connections to a machine that has stopped acknowledging data (see
+// ackWatch).
 package transport
 
 import (
@@ -29,18 +38,20 @@ import (
 const (
 	RaftStream  byte = 'R' // hashicorp/raft's own protocol
 	KafkaStream byte = 'K' // requests in KafkaStream's framing, between members
-	JoinStream  byte = 'J' // requests from a node that is no member yet; only its cluster level is checked
+	JoinStream  byte = 'J' // requests from a node that is not a member yet; only its cluster level is checked
 
 	ConsoleStream byte = 'C' // requests of a user of the web console, between members
 )
 
 const (
-	// handshakeTimeout bounds what comes before the first request: connecting, TLS, greeting.
+	// handshakeTimeout bounds everything before the first request: connecting, TLS and the
+	// handshake.
 	handshakeTimeout = 2 * time.Second
 	// dispatchTimeout is how long an accepted stream waits for the listener of its kind to accept
 	// it.
 	dispatchTimeout = 5 * time.Second
-	// Pauses of the accept loop while the process has no descriptors left.
+	// The bounds of the accept loop's backoff, for example while the process has no file
+	// descriptors left.
 	minAcceptBackoff = 5 * time.Millisecond
 	maxAcceptBackoff = time.Second
 )
@@ -51,24 +62,25 @@ type Options struct {
 	Listener net.Listener // closed by Run
 	// Identity returns this process's current identity. It must not block.
 	Identity func() Identity
-	// Check, if set, may refuse a peer that the link itself would accept. It is called on both sides, except for Join, and must not
-	// block.
+	// Check, if set, may reject a peer that the transport would otherwise accept. It is called on
+	// both sides, except for a JoinStream, and must not block.
 	Check func(peer Identity, kind byte) error
 	// Addr returns the address of a broker's cluster port.
 	Addr func(metadata.BrokerID) (string, bool)
-	// Locate, if set, returns the IP address to dial while the name in HOST:PORT does not resolve
-	// or its addresses do not answer, or "".
+	// Locate, if set, returns a fallback IP address for HOST:PORT, or "". That address is dialled
+	// if the name does not resolve or its addresses do not respond.
 	Locate func(addr string) string
 	// TLS returns the configuration for a new connection in either direction; nil: plain text.
 	TLS func() *tls.Config
 	// AllowPlain also accepts brokers without TLS, and dials in plain text those that do not speak it.
 	AllowPlain bool
-	Preauth    *preauth.Limiter      // bounds the incoming handshakes; nil: the link creates its own limiter
+	Preauth    *preauth.Limiter      // bounds the incoming handshakes; nil: the transport creates its own limiter
 	Logger     *slog.Logger          // nil: discarded
 	Registry   prometheus.Registerer // nil: metrics are not registered
 }
 
-// Transport is the cluster port. Its methods may be called from any goroutine.
+// Transport accepts connections on the cluster port and dials other brokers. Its methods may be
+// called from any goroutine.
 type Transport struct {
 	o       Options
 	kinds   map[byte]*atomic.Pointer[kindListener]
@@ -84,7 +96,7 @@ type Transport struct {
 		sync.Mutex
 		stopped       bool
 		conns         map[net.Conn]struct{} // connections that were not handed out; Run closes them
-		sockets       map[*socket]struct{}  // see watch
+		sockets       map[*socket]struct{}  // see watchSocket
 		controls      map[controlKey]*controlConn
 		kept          map[metadata.BrokerID]chan struct{} // the brokers of KeepConnected; closing the channel ends the redialling
 		peers         map[metadata.BrokerID]*peerState
@@ -95,7 +107,7 @@ type Transport struct {
 	}
 }
 
-// New makes a Transport. It starts nothing.
+// New returns a Transport. It starts nothing.
 func New(o Options) *Transport {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -139,7 +151,7 @@ func (l *Transport) Run(ctx context.Context) error {
 	return err
 }
 
-// shutDown refuses new work and closes listeners and connections.
+// shutDown rejects new work, and closes the listeners and connections.
 func (l *Transport) shutDown() {
 	l.mu.Lock()
 	if l.mu.stopped {
@@ -158,7 +170,7 @@ func (l *Transport) shutDown() {
 	}
 }
 
-// spawn runs f on a goroutine that Run waits for; false when the link has ended.
+// spawn runs f on a goroutine that Run waits for. It returns false if the transport has stopped.
 func (l *Transport) spawn(f func()) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -171,8 +183,8 @@ func (l *Transport) spawn(f func()) bool {
 	return true
 }
 
-// registerConn records a connection that the link itself reads, so that Run ends it; false when the
-// link has ended.
+// registerConn records a connection that the transport itself reads, so that Run closes it. It
+// returns false if the transport has stopped.
 func (l *Transport) registerConn(c net.Conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -190,7 +202,7 @@ func (l *Transport) unregisterConn(c net.Conn) {
 	delete(l.mu.conns, c)
 }
 
-// accept takes connections until the listener is closed.
+// accept accepts connections until the listener is closed.
 func (l *Transport) accept(ctx context.Context) error {
 	backoff, failures := timeutil.Backoff{First: minAcceptBackoff, Max: maxAcceptBackoff}, 0
 	for {
@@ -229,7 +241,7 @@ func (l *Transport) startHandshake(ctx context.Context, c net.Conn) {
 	}
 	slot, err := l.o.Preauth.Acquire(ctx, "cluster", c, cost)
 	if err != nil {
-		return // the link is stopping, and the limiter has closed the connection
+		return // the transport is stopping, and the limiter has closed the connection
 	}
 	if !l.registerConn(c) || !l.spawn(func() { l.handshakeAndDispatch(c, slot) }) {
 		slot.Release()
@@ -246,7 +258,7 @@ func (l *Transport) handshakeAndDispatch(nc net.Conn, slot *preauth.Slot) {
 	if err != nil {
 		l.metrics.countRejection("greeting")
 		l.o.Logger.Debug("cluster port: stream refused", "remote", nc.RemoteAddr(), "err", err)
-		_ = nc.Close() // the handshake has already sent the refusal, if possible
+		_ = nc.Close() // the handshake has already sent the rejection, if possible
 		return
 	}
 	slot.MarkAuthenticated()
@@ -307,7 +319,7 @@ func (k *kindListener) Close() error {
 // Addr implements net.Listener.
 func (k *kindListener) Addr() net.Addr { return k.addr }
 
-// Refused peers retry many times a second, so warnings about them are limited.
+// Rejected peers retry many times a second, so warnings about them are rate-limited.
 const (
 	warnInterval = 10 * time.Second
 	maxWarnings  = 32 // distinct warnings that are logged in one interval

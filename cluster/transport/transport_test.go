@@ -24,7 +24,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var cluster = uuid.UUID{1: 7}
 
-// testNetwork is some links that find each other.
+// testNetwork holds the addresses by which the test's transports find each other.
 type testNetwork struct {
 	mu    sync.Mutex
 	addrs map[metadata.BrokerID]string
@@ -46,7 +46,7 @@ func (w *testNetwork) set(id metadata.BrokerID, addr string) {
 	w.addrs[id] = addr
 }
 
-// node is a link at work, with a server for its internal requests.
+// node is a running Transport with a server for its internal requests.
 type node struct {
 	*Transport
 	hello   Identity
@@ -177,7 +177,7 @@ func counter(t testing.TB, g prometheus.Gatherer, name string) float64 {
 	return -1
 }
 
-// TestPendingResponseDoesNotBlockOtherConnections: calls that gave up leave nothing behind, and a client's connection is its own.
+// Cancelled calls leave no state behind, and a Client has its own connection.
 func TestPendingResponseDoesNotBlockOtherConnections(t *testing.T) {
 	w := &testNetwork{}
 	a, b := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
@@ -214,7 +214,7 @@ func TestPendingResponseDoesNotBlockOtherConnections(t *testing.T) {
 	}
 }
 
-// waiting is how many calls to a broker wait.
+// waiting returns how many calls to a broker are waiting for a response.
 func (l *Transport) waiting(id metadata.BrokerID) int {
 	p, _ := l.controlConnTo(id).currentConn()
 	if p == nil {
@@ -225,7 +225,7 @@ func (l *Transport) waiting(id metadata.BrokerID) int {
 	return len(p.mu.waiting)
 }
 
-// TestClientReconnectsAfterError: a call that was cut off costs the connection, not the client.
+// An interrupted call closes the connection, but the client remains usable.
 func TestClientReconnectsAfterError(t *testing.T) {
 	w := &testNetwork{}
 	a, b := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
@@ -303,7 +303,7 @@ func TestIncompatiblePeersAreRejected(t *testing.T) {
 			if !errors.As(err, new(*IdentityError)) || !strings.Contains(err.Error(), c.reports) {
 				t.Errorf("the other way: %v", err)
 			}
-			// A node that wants to join may ask.
+			// A node that wants to join is accepted.
 			if resp, err := n.CallAddr(within(t), mustAddr(t, w, 1), beat(3)); err != nil || resp.(*kmsg.HeartbeatResponse).ErrorCode != 3 {
 				t.Errorf("joining: %v, %v", resp, err)
 			}
@@ -350,7 +350,7 @@ func TestWrongBrokerAtAddressIsDetected(t *testing.T) {
 	}
 }
 
-// processExits collects what OnProcessExit tells.
+// processExits collects the exits that OnProcessExit reports.
 func processExits(n *node) chan Identity {
 	notified := make(chan Identity, 16)
 	n.OnProcessExit(func(id metadata.BrokerID, incarnation uuid.UUID) {
@@ -359,7 +359,7 @@ func processExits(n *node) chan Identity {
 	return notified
 }
 
-// TestProcessExitIsDetected: the connection breaks and the port refuses.
+// The connection breaks, and the port then refuses connections.
 func TestProcessExitIsDetected(t *testing.T) {
 	w := &testNetwork{}
 	a, b := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
@@ -396,8 +396,8 @@ func TestProcessExitIsDetected(t *testing.T) {
 	}
 }
 
-// TestProcessExitRightAfterHandshakeIsDetected: a process whose connections are closed already answers once more, before its port
-// refuses and any other connection to it is there.
+// An exiting process has closed its connections, but completes one more handshake before its port
+// refuses connections. No other connection to it exists at that time.
 func TestProcessExitRightAfterHandshakeIsDetected(t *testing.T) {
 	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
@@ -417,7 +417,7 @@ func TestProcessExitRightAfterHandshakeIsDetected(t *testing.T) {
 				t.Error(err)
 				return
 			}
-			_, _ = c.Read(make([]byte, 1)) // the kind
+			_, _ = c.Read(make([]byte, 1)) // the stream kind
 			if _, err := readHandshake(c); err != nil {
 				t.Error(err)
 			}
@@ -439,7 +439,7 @@ func TestProcessExitRightAfterHandshakeIsDetected(t *testing.T) {
 	}
 }
 
-// TestNewIncarnationOnPortCountsAsProcessExit: a restart that was too fast to be refused.
+// The broker restarts so quickly that no dial finds its port closed.
 func TestNewIncarnationOnPortCountsAsProcessExit(t *testing.T) {
 	w := &testNetwork{}
 	a, b := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
@@ -448,7 +448,7 @@ func TestNewIncarnationOnPortCountsAsProcessExit(t *testing.T) {
 		t.Fatal(err)
 	}
 	old := b.hello.Incarnation
-	w.start(t, setup{id: 2, incarnation: 2}) // its address is what is dialled from here on
+	w.start(t, setup{id: 2, incarnation: 2}) // its address is dialled from now on
 	if _, err := a.Client(2).Call(within(t), beat(1)); err != nil {
 		t.Fatal(err)
 	}
@@ -457,7 +457,7 @@ func TestNewIncarnationOnPortCountsAsProcessExit(t *testing.T) {
 	}
 }
 
-// TestBrokenConnectionAloneIsNotProcessExit: the process answers.
+// The connection breaks, but the process still responds.
 func TestBrokenConnectionAloneIsNotProcessExit(t *testing.T) {
 	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
@@ -472,7 +472,7 @@ func TestBrokenConnectionAloneIsNotProcessExit(t *testing.T) {
 		if p == nil {
 			continue
 		}
-		_ = p.conn.(*monitoredConn).Conn.Close() // as a network does, not as this side
+		_ = p.conn.(*monitoredConn).Conn.Close() // like a network failure, not a local Close
 		<-p.done
 	}
 	for {
@@ -489,7 +489,8 @@ func TestBrokenConnectionAloneIsNotProcessExit(t *testing.T) {
 	}
 }
 
-// TestUnresponsivePortIsNotProcessExit: a port that takes connections and says nothing costs the dialer its patience and is no evidence.
+// A port that accepts connections but never responds makes the dial time out, which is no evidence
+// of an exit.
 func TestUnresponsivePortIsNotProcessExit(t *testing.T) {
 	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
@@ -513,7 +514,7 @@ func TestUnresponsivePortIsNotProcessExit(t *testing.T) {
 	}
 }
 
-// TestStreamsAreDispatchedByKind: bytes behind the greeting are all there.
+// The listener receives all bytes that follow the handshake.
 func TestStreamsAreDispatchedByKind(t *testing.T) {
 	w := &testNetwork{}
 	a, b := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
@@ -539,7 +540,7 @@ func TestStreamsAreDispatchedByKind(t *testing.T) {
 	}
 }
 
-// TestConnectionsWithoutValidHandshakeAreClosed: what is no greeting is cut off, and nobody waits for one for ever.
+// A connection is closed if it sends an invalid handshake, or none within the timeout.
 func TestConnectionsWithoutValidHandshakeAreClosed(t *testing.T) {
 	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
@@ -566,7 +567,7 @@ func TestConnectionsWithoutValidHandshakeAreClosed(t *testing.T) {
 	}
 }
 
-// TestCallsBeyondInFlightLimitAreRejected: what waits for answers is bounded.
+// The number of calls that wait for a response is bounded.
 func TestCallsBeyondInFlightLimitAreRejected(t *testing.T) {
 	p := &pipelinedConn{to: 2}
 	p.mu.waiting = map[int32]*pendingCall{}

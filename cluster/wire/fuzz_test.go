@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// FuzzMessages: whatever stands in an internal request or answer is read or refused, and what is read is written so that
-// it reads the same.
+// Arbitrary bytes are either decoded as an internal request or response, or rejected. A decoded
+// message survives a round trip.
 func FuzzMessages(f *testing.F) {
 	empty := []func() kmsg.Request{
 		func() kmsg.Request { return Propose.request(new(PbPropose)) },

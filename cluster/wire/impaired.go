@@ -55,8 +55,8 @@ func (q *PbHeartbeat) Report() impairment.Report {
 	return r
 }
 
-// EncodeImpairments returns the message for the controller's verdict. It has ages instead of times,
-// because the brokers' clocks differ.
+// EncodeImpairments returns the message for the controller's impairment state. It contains ages
+// instead of times, because the brokers' clocks differ.
 func EncodeImpairments(s *impairment.State, now time.Time) *PbVerdict {
 	m := &PbVerdict{NamedOnly: s.ReportOnly}
 	for _, b := range s.Brokers {
@@ -73,7 +73,7 @@ func EncodeImpairments(s *impairment.State, now time.Time) *PbVerdict {
 	return m
 }
 
-// Decode is the inverse of EncodeImpairments, for a verdict that the given broker has sent.
+// Decode is the inverse of EncodeImpairments, for a state that the given controller has sent.
 func (m *PbVerdict) Decode(controller metadata.BrokerID, now time.Time) impairment.State {
 	s := impairment.State{Controller: controller, ReportOnly: m.GetNamedOnly()}
 	for _, b := range m.GetBrokers() {

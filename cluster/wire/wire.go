@@ -1,7 +1,9 @@
-// Package wire holds the messages that brokers send each other on the cluster port: protobuf bodies in Kafka's framing,
-// with keys that Apache Kafka will never use. They are served on the cluster port alone, never to clients.
+// Package wire defines the RPCs that brokers send each other on the cluster port. Each one is a
+// Method with protobuf bodies in Kafka's framing, and has an API key that Apache Kafka will never
+// use. They are served only on the cluster port, never to clients.
 //
-// To add a call, define its messages in wire.proto, and declare a Method for it below.
+// To add a call, define its messages in a .proto file, and declare a Method for it in the Go file
+// that generates them.
 package wire
 
 import (
@@ -20,8 +22,8 @@ import (
 // Propose carries commands to the leader of the metadata log.
 var Propose = Method[PbPropose, PbProposed, *PbPropose, *PbProposed]{Key: 10100}
 
-// FormCluster asks a broker to agree to form a new cluster and no other. Join asks to become a member of
-// an existing cluster. Brokers that are not members may send both calls.
+// FormCluster asks a broker to promise to form a new cluster and no other. JoinCluster asks to
+// become a member of an existing cluster. Brokers that are not members may send both calls.
 var (
 	FormCluster = Method[PbForm, PbFormed, *PbForm, *PbFormed]{Key: 10120}
 	JoinCluster = Method[PbJoin, PbJoined, *PbJoin, *PbJoined]{Key: 10121}
@@ -64,8 +66,8 @@ func (m Method[Q, A, PQ, PA]) CallAddr(ctx context.Context, c AddrCaller, addr s
 	return m.decodeResponse(resp)
 }
 
-// Route returns the cluster port's handler for the method. serve must answer with Reply, at once or
-// later.
+// Route returns the cluster port's handler for the method. serve must respond with Reply, either
+// immediately or later.
 func (m Method[Q, A, PQ, PA]) Route(serve func(*protocol.Call, *Q)) protocol.API {
 	return protocol.RouteNew(m.Key, 0, 0, func() *request { return m.request(new(Q)) }, func(c *protocol.Call, r *request) {
 		q, ok := r.body.(PQ)
@@ -76,7 +78,7 @@ func (m Method[Q, A, PQ, PA]) Route(serve func(*protocol.Call, *Q)) protocol.API
 	})
 }
 
-// Reply answers a call.
+// Reply sends the response to a call.
 func (m Method[Q, A, PQ, PA]) Reply(c *protocol.Call, a *A) {
 	c.Reply(&response{frame{protocol.KarstAPIKey(m.Key), PA(a)}})
 }
@@ -124,5 +126,5 @@ func (r *request) ResponseKind() kmsg.Response {
 
 type response struct{ frame }
 
-// RequestKind implements kmsg.Response. Nobody makes a request from an answer.
+// RequestKind implements kmsg.Response. It returns nil, because no caller needs it.
 func (r *response) RequestKind() kmsg.Request { return nil }

@@ -20,7 +20,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// broker is a quorum with its port, as a node has it.
+// broker is a quorum member with its cluster port, connected as in a node.
 type broker struct {
 	*quorum.Quorum
 	link *transport.Transport
@@ -130,8 +130,8 @@ func topic(n int) metadata.CreateTopic {
 	return metadata.CreateTopic{ID: uuid.UUID{0: 1, 14: byte(n >> 8), 15: byte(n)}, Name: fmt.Sprintf("t%d", n), Partitions: [][]metadata.BrokerID{{1}}}
 }
 
-// TestQuorumOverTheClusterPort: three brokers elect a leader, each proposes, and when the leader's process ends another one
-// leads without waiting for a timeout.
+// Three brokers elect a leader, and each of them proposes. When the leader's process exits, another
+// broker takes over without waiting for a timeout.
 func TestQuorumOverTheClusterPort(t *testing.T) {
 	bs := startBrokers(t, 3)
 	leader := bs.leader(t)

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// kctl takes a row's status from the broker's answer; a missing answer is a failure.
+// kctl takes a row's status from the broker's response; a missing response is a failure.
 func TestApplyTakesStatusFromBrokerResponses(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("old", 1), karsttest.Topic("fine", 1))
 	file := w.file("topics: [{name: good}, {name: bad, configs: {retention.ms: 7 ages}}]\n---\ntopics: [{name: old, partitions: 2, " +

@@ -71,7 +71,7 @@ func TestFlagsMayAppearAnywhere(t *testing.T) {
 	}
 }
 
-// TestFlagPositionDoesNotAffectParsing: moving flags among the words of a line changes nothing, for every command.
+// Moving flags among the words of a command line must not change the result, for any command.
 func TestFlagPositionDoesNotAffectParsing(t *testing.T) {
 	tree := testTree()
 	paths := leafPaths(tree, nil)
@@ -221,7 +221,7 @@ func TestHelpShowsExamplesOfEveryCommand(t *testing.T) {
 	}
 }
 
-// TestExamplesParse runs every example of the help through the parser, up to the first thing that is the shell's.
+// TestExamplesParse runs every help example through the parser, up to the first shell operator.
 func TestExamplesParse(t *testing.T) {
 	tree := testTree()
 	for _, p := range leafPaths(tree, nil) {
@@ -236,7 +236,7 @@ func TestExamplesParse(t *testing.T) {
 	}
 }
 
-// kctlCalls splits a line of shell into the calls of kctl in it.
+// kctlCalls extracts the kctl invocations from a shell command line.
 func kctlCalls(t *testing.T, line string) (calls [][]string) {
 	t.Helper()
 	var words []string
@@ -249,7 +249,7 @@ func kctlCalls(t *testing.T, line string) (calls [][]string) {
 			inWord = false
 		}
 	}
-	if before, call, found := strings.Cut(line, `"$(kctl `); found { // quotes hide no substitution
+	if before, call, found := strings.Cut(line, `"$(kctl `); found { // substitutions also run inside quotes
 		line = before + "(kctl " + strings.Replace(call, `)"`, ")", 1)
 	}
 	for _, r := range line + " ;" {
@@ -286,7 +286,8 @@ func kctlCalls(t *testing.T, line string) (calls [][]string) {
 }
 
 func TestOfflineCommandsStartQuickly(t *testing.T) {
-	// No wall clock here: what makes a start slow is reading and dialling, and these commands do neither.
+	// The test does not measure time. Startup is slow only if a command reads input or dials a
+	// broker, and these commands do neither.
 	for _, argv := range [][]string{
 		{"version"}, {"explain", "error", "3"}, {"completion", "bash"}, {}, {"config", "explain", "retention.ms"},
 	} {

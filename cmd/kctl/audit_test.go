@@ -19,7 +19,7 @@ import (
 type auditedBroker struct {
 	securedBroker
 	path string
-	read int // bytes
+	read int // bytes read so far
 }
 
 func startAudited(t *testing.T) *auditedBroker {
@@ -29,7 +29,8 @@ func startAudited(t *testing.T) *auditedBroker {
 		"karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0")}
 }
 
-// newEvents returns the events since the last call. A change of its own marks their end.
+// newEvents returns the audit events since the last call. It makes a change of its own to mark
+// their end.
 func (a *auditedBroker) newEvents() (events []audit.Event) {
 	const mark = "end-of-news"
 	_, _ = a.adm.CreateTopic(a.Context(), 1, 9, nil, mark)
@@ -49,8 +50,8 @@ func (a *auditedBroker) newEvents() (events []audit.Event) {
 	return events
 }
 
-// expectChanges expects a new change for each pattern, and no other. Attempts that came too early for the
-// coordinator do not count.
+// expectChanges expects one new change for each pattern, and no other. Attempts that failed because
+// the coordinator was not ready do not count.
 func (a *auditedBroker) expectChanges(patterns ...string) {
 	a.Helper()
 	got := ""

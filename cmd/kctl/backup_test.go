@@ -30,7 +30,7 @@ func inDirectory(dir string) map[string]string {
 	return map[string]string{"karst.store": "file://" + dir}
 }
 
-// backUp returns the name of a new point.
+// backUp creates a backup and returns its name.
 func (w harness) backUp() string {
 	w.Helper()
 	return strings.TrimSpace(w.expect("backup create -o name", 0))
@@ -50,7 +50,8 @@ func (w harness) assertRecordCount(topic string, want int) {
 	}
 }
 
-// `kctl` calls a restore done only if the controller reports it so, and clients can write at once.
+// `kctl` reports a restore as done only if the controller does, and clients can then write
+// immediately.
 func TestBackupCommandOutputMatchesClientView(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
@@ -87,7 +88,7 @@ func TestBackupCommandOutputMatchesClientView(t *testing.T) {
 	w.expect(restore+" --as noon --dry-run", 0, first, `noon +2 +3 .* planned`)
 	w.assertNoTopic("noon")
 	w.expect(restore+" --as noon", 0, `noon .* done`)
-	w.check(w.write("noon")) // at once
+	w.check(w.write("noon")) // without waiting
 	w.assertRecordCount("noon", 30+20+1)
 	w.expect("backup status --wait", 0, `topic noon from backup `+first+`: DONE`)
 	w.expect("backup cancel --yes", exit.NotFound)
@@ -109,8 +110,8 @@ func TestBackupCommandOutputMatchesClientView(t *testing.T) {
 	w.expect("backup verify --deep --from file://"+dir, 0, second+` .* intact`)
 }
 
-// The leader of the backed-up topic waits for its archive. That of the tiered topic does not, and
-// refuses only writes.
+// The leader of the backed-up topic waits for its archive. The leader of the tiered topic does not,
+// and rejects only writes.
 func TestClusterWhoseRestoreHasFailedIsUnhealthy(t *testing.T) {
 	testkit.SlowParallel(t)
 	for _, settings := range []string{"", " -c remote.storage.enable=true"} {
@@ -130,7 +131,7 @@ func TestClusterWhoseRestoreHasFailedIsUnhealthy(t *testing.T) {
 		w.check(os.Remove(dataObjects[1]))
 
 		w = startSingleBroker(t, withStore(inDirectory(dir))...)
-		w.awaitStatus("backup status", exit.Unhealthy, "belongs to cluster") // a failure that the take-over ends
+		w.awaitStatus("backup status", exit.Unhealthy, "belongs to cluster") // taking over the store resolves this failure
 		w.expect("backup restore --take-over --owner-is-gone --yes", exit.Failed, `may reject reads`)
 		for _, line := range []string{"cluster health", "doctor"} {
 			w.expect(line, exit.Unhealthy, `restore-unfinished`,
@@ -182,7 +183,7 @@ func TestRestoreOfCorruptBackupIsNeverReportedDone(t *testing.T) {
 	w.expect(restore, 0, `was already started`, `copy .* done`)
 	w.assertRecordCount("copy", 100)
 
-	// Damage that the cluster's own verify finds is mended, also in the backups that exist.
+	// Corruption that the cluster's own verification finds is repaired, in existing backups too.
 	flip()
 	w.expect("backup verify --deep", exit.Unhealthy, `damaged`, named)
 	w.backUp()

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// bench runs a workload, and returns the figures that are not null.
+// bench runs a workload, and returns the measurements that are not null.
 func (w harness) bench(line string) map[string]float64 {
 	w.Helper()
 	var result map[string]any

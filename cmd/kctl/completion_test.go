@@ -38,7 +38,7 @@ func TestCompletionOfNames(t *testing.T) {
 		"profile use ": "prod", "profile delete p": "prod", "topic list --profile ": "prod",
 		"topic describe o": "orders", "partition list o": "orders", "group reset billing --topic o": "orders",
 	} {
-		// A lookup that takes long gives nothing, so a busy machine may need several.
+		// A slow lookup returns no completions, so a busy machine may need several attempts.
 		var got string
 		w.waitUntil(line+" gives anything", func() bool {
 			got = complete(line)

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// delayedInput is a user who types an answer after something else has happened.
+// delayedInput simulates a user who responds to a prompt only after something else has happened.
 type delayedInput struct {
 	meanwhile func()
 	answer    string

@@ -27,7 +27,7 @@ func TestGroupConsumerReportsRecordsDeletedBeforeItStarted(t *testing.T) {
 	w.expect("consume t -g new -s start", 0, "!deleted")
 }
 
-// onWrite is an output that only calls a function.
+// onWrite is an io.Writer that only calls a function.
 type onWrite func()
 
 func (f onWrite) Write(p []byte) (int, error) {

@@ -23,7 +23,8 @@ func TestConsumersRejoinAfterRemovalFromTheirGroup(t *testing.T) {
 			}
 			return ""
 		}
-		// Dropped any earlier, it would learn of that from its commit, and say something else.
+		// If the member were removed any earlier, its commit would fail, and it would print a
+		// different message.
 		w.waitUntil("it has committed its start", func() bool {
 			offsets, _ := w.adm.FetchOffsets(t.Context(), "g")
 			o, ok := offsets.Lookup("t", 0)

@@ -28,7 +28,8 @@ func (w harness) transact(topic string, values ...string) *kgo.Client {
 	return cl
 }
 
-// expectStdout runs a command that must end by itself, checks the words on stdout, and returns stderr.
+// expectStdout runs a command that must exit without being interrupted, checks the words on stdout,
+// and returns stderr.
 func (w harness) expectStdout(line, want string) (stderr string) {
 	w.Helper()
 	ctx, cancel := context.WithTimeout(w.Context(), time.Minute)

@@ -27,25 +27,27 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// These tests hold all commands to the rules of docs/kctl.md. Each command has at least one row in
-// a scene, whose rows run in their order. A change runs twice: its dry run must leave the scene's
-// state as it is, and the real run must have altered it for a new client by the time that it
-// returns.
+// These tests check that all commands follow the conventions in docs/kctl.md. Each command has at
+// least one case in a scenario, whose cases run in order. A change runs twice: the dry run must
+// leave the scenario's state unchanged, and the effect of the real run must be visible to a new
+// client by the time that the command returns.
 
-// commandCase is one command line that works at its place in a scene. $NAME is a variable of the scene.
+// commandCase is a command line that succeeds at its position in a scenario. $NAME is a variable of
+// the scenario.
 type commandCase struct {
 	line           string
 	missing        []string // arguments of the same command, each with a name that does not exist
-	anyName        string   // or else why its names need not exist
-	status         int      // of a report that has a finding
-	noChangeReason string   // why the real run changes nothing in this scene
+	anyName        string   // if missing is empty: why its names need not exist
+	status         int      // exit status, for a report that has a finding
+	noChangeReason string   // why the real run changes nothing in this scenario
 	wantState      string   // a pattern that the state matches only afterwards; with a leading !, only before
 	before         func(*scenarioRun)
 }
 
 func missing(arguments ...string) []string { return arguments }
 
-// specialCommands says why a command has rules of its own, and gives its arguments with a missing name.
+// specialCommands gives the reason why a command is exempt from the conventions, and arguments for
+// it that include a nonexistent name.
 var specialCommands = map[string]struct{ why, missing string }{
 	"serve":             {why: "it runs until it is stopped"},
 	"produce":           {"it writes a stream, and the brokers may create its topic", "orders --partition 9"},
@@ -269,7 +271,7 @@ var fileCommands = []commandCase{
 	{line: "cluster recover --data $DIR/data", missing: missing("--data $DIR/nope")},
 }
 
-// scenarioRun is a running scene.
+// scenarioRun is a running scenario.
 type scenarioRun struct {
 	harness
 	dir           string
@@ -294,7 +296,8 @@ func (s *scenarioRun) run(line string) (stdout, stderr string, status int) {
 	return out.String(), errOut.String(), status
 }
 
-// wantJSON runs a line with -o json, and ends the scene unless it has this status and prints JSON.
+// wantJSON runs a command line with -o json, and aborts the scenario unless the command exits with
+// the given status and prints JSON.
 func (s *scenarioRun) wantJSON(line string, want int) (stdout, stderr string) {
 	s.Helper()
 	stdout, stderr, status := s.run(line + " -o json")
@@ -636,7 +639,7 @@ func startBrokers(s *scenarioRun) {
 
 func awaitHealthy(s *scenarioRun) { s.expect("cluster health --wait", 0) }
 
-// beginDecommission starts moves that the throttle keeps from ending.
+// beginDecommission starts reassignments that the throttle keeps from finishing.
 func beginDecommission(s *scenarioRun) {
 	s.fill("orders", strings.Repeat("v", 500<<10), 4, 4, 4, 4)
 	s.expect("cluster decommission 3 --throttle 1KiB/s --detach --yes", 0, "moving")

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// expectAtTerminal runs a command for a user who types answer.
+// expectAtTerminal runs a command at a simulated terminal, where the user types answer.
 func (w harness) expectAtTerminal(line, answer string, status int, pattern string) {
 	w.Helper()
 	s, _, errOut := clitest.Session(answer+"\n", nil)
@@ -97,7 +97,7 @@ func TestEveryRecordDeletionListsAffectedGroups(t *testing.T) {
 	w.expect("kafka-topics --delete --topic t", 0, `1 record.*quick \(1 record\)`)
 }
 
-// setShareStartOffset gives a share group its start offset in partition 0.
+// setShareStartOffset sets a share group's start offset in partition 0.
 func (w harness) setShareStartOffset(group, topic string, at int64) {
 	offsets := kadm.Offsets{}
 	offsets.AddOffset(topic, 0, at, -1)
@@ -151,7 +151,7 @@ func TestDeleteByPatternSparesSchemaRegistryTopics(t *testing.T) {
 	if left := w.expect("topic list -o name", 0); left != "_schemas\nown-schemas\n" {
 		t.Errorf("these topics are left:\n%s", left)
 	}
-	w.expect("topic delete --yes _schemas", 0) // another registry's topic can go by its name
+	w.expect("topic delete --yes _schemas", 0) // another registry's topic can be deleted by name
 }
 
 func TestProfileCurrentNamesTheClusterThatCommandsReach(t *testing.T) {

@@ -18,7 +18,8 @@ import (
 var (
 	kctlMention = regexp.MustCompile("(`?)(?:[./\\w]*/)?\\bkctl ")
 	shellWords  = regexp.MustCompile("(?:'[^']*'|\"[^\"]*\"|[^\\s`|;)<\\]])+|\\S")
-	// english is a word after which "kctl" is the subject of a sentence, not a command line.
+	// english matches a word that, after "kctl", shows that the text is a sentence and not a
+	// command line.
 	english = regexp.MustCompile(`^(\w+([^us]s|ed)|and|are|as|at|by|can|cannot|could|did|for|from|in|is|` +
 		`itself|may|must|never|now|of|on|only|or|that|the|then|to|too|will|with|without|would|also|work|commands?)$`)
 	placeholder = regexp.MustCompile(`^([A-Z%$\[{]|\.\.\.|__complete)`)
@@ -72,7 +73,7 @@ func checkCommand(level []*cli.Command, words []string, isCode bool) error {
 	}
 	for _, word := range words {
 		if !isCode && english.MatchString(word) && !strings.HasSuffix(word, "s") {
-			break // the sentence goes on; a word with an s may be a topic
+			break // the sentence continues; a word with an s may be a topic
 		}
 		name, _, _ := strings.Cut(strings.TrimLeft(word, "-"), "=")
 		if !strings.HasPrefix(word, "-") || name == "" || name == "help" || name[0] < 'A' {
@@ -117,9 +118,9 @@ var (
 		`properties|conf|css|html|tsv|gz|env|service)$`)
 )
 
-// settingNames tells the name of a setting that does not exist from other words with dots.
+// settingNames distinguishes names of nonexistent settings from other words that contain dots.
 type settingNames struct {
-	known       map[string]bool // settings, their prefixes with ".*", and what is no setting but exists
+	known       map[string]bool // settings, their prefixes with ".*", and other valid names
 	first, last map[string]bool // the words with which settings begin and end
 }
 
@@ -134,7 +135,7 @@ func newSettingNames(t *testing.T, texts []text) settingNames {
 			}
 		}
 	}
-	// A string of the source that is only a name is a client property, a file or a variable.
+	// A string literal that consists only of a name is a client property, a file or a variable.
 	for _, x := range texts {
 		if strings.HasSuffix(x.file, ".go") && !strings.HasPrefix(x.words, "karst.") {
 			n.known[strings.TrimSuffix(x.words, "%s")] = true
@@ -227,7 +228,8 @@ var (
 	notInSlug  = regexp.MustCompile(`[^\w -]`)
 )
 
-// TestLinksResolve covers the links of pages, and the pages that the source's texts name.
+// TestLinksResolve checks the links in documentation pages, and the pages that strings in the
+// source refer to.
 func TestLinksResolve(t *testing.T) {
 	texts, anchors := allTexts(t), map[string]bool{}
 	for _, x := range texts {
@@ -261,7 +263,8 @@ var destructive = regexp.MustCompile(`\brm +-\w*[rf]|systemctl kill|` +
 	`kctl .*\b(delete|delete-offsets|trim|decommission|remove|recover|repair|reset|abort|unclean)\b.* (--yes|-y)\b|` +
 	`kctl .*--reset-offsets.* --execute`)
 
-// TestDocumentedCodeBlocksAreSafeToPaste leaves out the command references, whose examples show each flag.
+// TestDocumentedCodeBlocksAreSafeToPaste skips the command references, whose examples must show
+// each flag.
 func TestDocumentedCodeBlocksAreSafeToPaste(t *testing.T) {
 	references := []string{"docs/kctl.md", "docs/kafka-tools.md"}
 	for _, x := range allTexts(t) {

@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// TestCommandsInDocsRun runs the shell blocks of pages, and their staging, against a broker.
+// TestCommandsInDocsRun runs the shell blocks of documentation pages, and their setup steps,
+// against a broker.
 func TestCommandsInDocsRun(t *testing.T) {
 	testkit.Slow(t)
 	blocks := regexp.MustCompile("(?s)```sh\n(.*?)```|<!-- staging:\n(.*?)-->")

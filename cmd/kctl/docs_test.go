@@ -21,7 +21,7 @@ import (
 
 var update = flag.Bool("update", false, "regenerate the reference pages and the list of JSON keys")
 
-// TestDocsMatchCommandHelp: the reference pages say what the commands' own help says.
+// The reference pages must match the commands' own help.
 func TestDocsMatchCommandHelp(t *testing.T) {
 	var own, kafkas []*cli.Command
 	for _, c := range testTree() {
@@ -54,8 +54,8 @@ func TestDocsListEveryFinding(t *testing.T) {
 	assertGenerated(t, "../../docs/findings.md", page)
 }
 
-// Scripts depend on the JSON keys. The file holds what -o schema prints for each command, so a key
-// cannot go, or get another description, without a visible change.
+// Scripts depend on the JSON keys. The file holds what -o schema prints for each command, so
+// removing a key or changing its description shows up in the diff.
 func TestDocsOfJSONKeysAreUnchanged(t *testing.T) {
 	var b strings.Builder
 	for _, p := range leafPaths(testTree(), nil) {
@@ -70,7 +70,7 @@ func TestDocsOfJSONKeysAreUnchanged(t *testing.T) {
 	assertGenerated(t, "testdata/json-keys.list", b.String())
 }
 
-// assertGenerated compares a generated file with what it should hold, or writes it with -update.
+// assertGenerated compares a generated file with its expected content, or rewrites it with -update.
 func assertGenerated(t *testing.T, file, want string) {
 	t.Helper()
 	if *update {
@@ -151,7 +151,8 @@ func docs(t *testing.T, template string, tree []*cli.Command) string {
 	return b.String()
 }
 
-// reference writes the commands' sections. What many commands share stands once.
+// reference writes the sections of the commands. Flags that many commands share are documented
+// once.
 type reference struct {
 	b      *bytes.Buffer
 	common []string // rows of flags
@@ -170,7 +171,8 @@ func commonFlags(tree []*cli.Command) (rows []string) {
 	return rows
 }
 
-// ownFlags leaves out those for the connection, and those for the usual output.
+// ownFlags returns a command's flags, except for the connection flags and the standard output
+// flags.
 func ownFlags(c *cli.Command) (flags []cli.DocGenerationFlag) {
 	for _, g := range cmdline.FlagGroups(c) {
 		if g.Title == "Flags" || g.Title == "Output" && cmdline.FindFlag(c.Flags, "no-headers") == nil {

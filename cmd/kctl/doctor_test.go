@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// A clock that is a minute off is found, one that is right is not.
+// A clock that is off by a minute is reported, and a correct one is not.
 func TestDoctorComparesClocks(t *testing.T) {
 	b := karsttest.Start(t)
 	for _, off := range []time.Duration{0, time.Minute, -time.Minute} {
@@ -23,7 +23,8 @@ func TestDoctorComparesClocks(t *testing.T) {
 	}
 }
 
-// The checklist names what it cannot check, and a user who may not look does not pass it.
+// The production checklist reports what it cannot check, and does not pass for a user without the
+// required permissions.
 func TestDoctorListsProductionChecksThatItCannotRun(t *testing.T) {
 	s := startSecured(t, t.TempDir(), "allow.everyone.if.no.acl.found=false")
 	s.expect("doctor --production", exit.Unhealthy, "small-cluster", "no-backups", "check-yourself +alerts",

@@ -26,29 +26,29 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// These patterns sort the examples by what they need.
+// These patterns classify the examples by what they need.
 var (
-	// They bind the default ports or signal processes, or need brokers that follow the files of
-	// `cluster certs`, so they are tested with the server.
+	// These examples bind the default ports, signal processes, or need brokers that reload the
+	// files of `cluster certs`, so they are tested with the server.
 	runsServer = regexp.MustCompile(`^kctl (serve|cluster rotate|kafka-server-st(art|op))\b`)
-	// They run against one broker with TLS and an authorizer.
+	// These examples run against one broker with TLS and an authorizer.
 	needsSecurity = regexp.MustCompile(`^kctl (user|acl|quota|token|check cert|kafka-acls|kafka-delegation-tokens) `)
-	// They run against a broker of their own, with another one as the source.
+	// These examples run against a broker of their own, with another one as the source.
 	needsSource = regexp.MustCompile(`^kctl (mirror|kafka-cluster-mirrors) `)
-	// They run against a broker of their own, with a store.
+	// These examples run against a broker of their own, with an object store.
 	needsStore = regexp.MustCompile(`^kctl (backup|store) `)
-	// A person ends them with Ctrl-C.
+	// These examples run until the user presses Ctrl-C.
 	runsLong = regexp.MustCompile(`--follow|--watch|group watch|bench (produce|e2e|tail)|console-consumer.*--group`)
-	// They remove topics, records or offsets that later examples need.
+	// These examples remove topics, records or offsets that later examples need.
 	destroys = regexp.MustCompile(`topic (create|delete|undelete|trim|add-partitions) orders|group delete|apply|--create --topic|delete-records|reassign.*--(yes|execute)`)
-	// Their documented exit status reports a finding.
+	// These examples have a documented exit status that reports a finding.
 	findings = map[string]int{"notify test": exit.Unhealthy, "--detailed-exitcode": exit.ChangesPending, "kctl doctor": exit.Unhealthy}
 )
 
-// interrupted goes before an example that a person ends with Ctrl-C.
+// interrupted is prepended to an example that runs until the user presses Ctrl-C.
 const interrupted = "export CTRL_C=1\n"
 
-// examplePrelude stands in for the programs and shells that a test machine may lack.
+// examplePrelude defines stubs for the programs and shells that may be missing on a test machine.
 const examplePrelude = `set -eo pipefail
 kctl() { kctl-typed "$@"; }
 man() { grep -c '^\.TH'; }
@@ -57,8 +57,9 @@ Invoke-Expression() { grep -c Register-ArgumentCompleter; }
 fpath=(. .)
 `
 
-// TestHelpExamplesRun takes the examples from each command's --help and runs them in bash against three brokers. Only
-// addresses and absolute paths are replaced, by those of the test. testdata/examples.txtar has the files they name.
+// TestHelpExamplesRun takes the examples from each command's --help and runs them in bash against
+// three brokers. Only addresses and absolute paths are replaced, by those of the test.
+// testdata/examples.txtar has the files that the examples refer to.
 func TestHelpExamplesRun(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
@@ -78,7 +79,7 @@ func TestHelpExamplesRun(t *testing.T) {
 	}
 }
 
-// examples is a cluster and a working directory with the things that the examples name.
+// examples is a cluster and a working directory with the resources that the examples refer to.
 type examples struct {
 	harness
 	cluster    *karsttest.Cluster
@@ -89,7 +90,7 @@ type examples struct {
 	https      string // the address of secure's HTTP port
 	tokenID    string
 	dir        string
-	stale      bool // topics and groups must be made again
+	stale      bool // topics and groups must be recreated
 }
 
 func newExamples(t *testing.T) *examples {
@@ -138,7 +139,7 @@ func (e *examples) restore() {
 	e.commit("billing", "orders", 1000, 1000)
 }
 
-// arrange creates the situation that an example is meant for, and returns a function that ends it.
+// arrange sets up the state that an example needs, and returns a function that undoes it.
 func (e *examples) arrange(line string) (undo func()) {
 	const healthy = "cluster health --wait --timeout 1m"
 	has := func(pattern string) bool { return regexp.MustCompile(pattern).MatchString(line) }
@@ -246,7 +247,7 @@ func (e *examples) arrangeStore(has func(pattern string) bool) (undo func()) {
 	switch {
 	case has(`restore --(from|take-over)`):
 		stop()
-		e.check(os.Remove(filepath.Join(dir, "alive"))) // or a take-over would watch it for 30 s
+		e.check(os.Remove(filepath.Join(dir, "alive"))) // otherwise a takeover would wait for 30 s
 		return start()
 	case has(`status --wait`):
 		e.stored.expect("backup restore --topic orders --as copy --no-wait", 0)
@@ -272,7 +273,7 @@ func (e *examples) members(n int) (leave func()) {
 	}
 }
 
-// openTransaction begins one at offset 1000 of orders-1.
+// openTransaction begins a transaction at offset 1000 of orders-1.
 func (e *examples) openTransaction() (end func()) {
 	cl := e.client(kgo.TransactionalID("pay-3"))
 	e.check(cl.BeginTransaction())
@@ -331,7 +332,8 @@ func (e *examples) shell(script string, also []int) {
 	}
 }
 
-// runTyped is kctl with a person at the terminal, who confirms when asked and, with $CTRL_C, interrupts at the first output.
+// runTyped runs kctl with a simulated user at the terminal, who confirms when asked and, with
+// $CTRL_C, interrupts at the first output.
 func runTyped() int {
 	ctx, interrupt := context.WithCancel(context.Background())
 	defer interrupt()

@@ -36,7 +36,7 @@ func eachFile(t *testing.T, dir string, visit func(path string, stat *syscall.St
 	}))
 }
 
-// stoppedBroker leaves a data directory whose only log is damaged.
+// stoppedBroker creates a data directory whose only log is corrupt.
 func stoppedBroker(t *testing.T, dir string) {
 	b := karsttest.Start(t, karsttest.OnDisk(dir), karsttest.Topic("t", 1))
 	must(t, "one\ntwo\nthree\n", "produce", "t", "-b", b.Bootstrap()[0])

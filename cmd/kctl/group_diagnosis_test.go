@@ -23,7 +23,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// fakeClockCluster is a cluster whose wall clock moves only when the test says so.
+// fakeClockCluster is a cluster whose wall clock advances only when the test advances it.
 type fakeClockCluster struct {
 	harness
 	cluster       *karsttest.Cluster
@@ -49,14 +49,16 @@ func startFakeClockCluster(t *testing.T, brokers int, opts ...karsttest.Option) 
 	return s
 }
 
-// kctlClient returns a client to which brokers offer the private requests.
+// kctlClient returns a client that identifies itself as kctl, so that brokers offer it the private
+// APIs.
 func (w harness) kctlClient(opts ...kgo.Opt) *kgo.Client {
 	return w.client(append(opts, kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test"))...)
 }
 
 func (s fakeClockCluster) now() time.Time { return time.UnixMilli(s.millis.Load()) }
 
-// measure returns when the coordinator has seen every group completely, at the present time.
+// measure waits until the coordinator has completely measured the lag of every group at the current
+// time.
 func (s fakeClockCluster) measure() {
 	s.waitUntil("all groups are measured", func() bool {
 		lags, err := kctlmsg.GroupLags.Call(s.Context(), s.privateClient.SeedBrokers()[0], kctlmsg.LagsRequest{Progress: true})
@@ -67,7 +69,8 @@ func (s fakeClockCluster) measure() {
 	})
 }
 
-// advanceMinute measures first too, so that no measurement of the broker's own spans the jump.
+// advanceMinute advances the clock by a minute and measures the lag. It also measures beforehand,
+// so that none of the broker's own measurements spans the jump.
 func (s fakeClockCluster) advanceMinute() {
 	s.measure()
 	s.millis.Add(time.Minute.Milliseconds())
@@ -93,7 +96,8 @@ func (w harness) get(b *karsttest.Broker, path string) string {
 	return html.UnescapeString(string(body))
 }
 
-// incompleteOutput matches the output of kctl and the console when a broker has missed a timeout.
+// incompleteOutput matches the output of kctl and the console when a broker has not responded in
+// time.
 var incompleteOutput = regexp.MustCompile(`did not respond|not-checked|may be missing|could not be measured`)
 
 // whenMeasured runs checks that change nothing. On a busy machine, a broker can miss the timeout of a
@@ -112,7 +116,8 @@ func (s fakeClockCluster) whenMeasured(checks func(s fakeClockCluster)) {
 	}
 }
 
-// expectDiagnosis demands a sentence as kctl's first line, in its list, and as the console's lead.
+// expectDiagnosis expects a sentence as the first line of `group describe`, in `group list`, and on
+// the console's page for the group.
 func (s fakeClockCluster) expectDiagnosis(group, reason, sentence string) {
 	s.Helper()
 	s.whenMeasured(func(s fakeClockCluster) {
@@ -128,7 +133,8 @@ func (s fakeClockCluster) expectDiagnosis(group, reason, sentence string) {
 	})
 }
 
-// fakeMember speaks for a consumer, so that the test decides what it commits and when it leaves.
+// fakeMember sends the requests of a consumer, so that the test controls what it commits and when
+// it leaves.
 type fakeMember struct {
 	harness
 	group, topic, id string
@@ -229,7 +235,7 @@ func (w harness) transactional(id string) *kgo.Client {
 	return cl
 }
 
-// Each group has a topic of its name, and a fate of its own during three minutes.
+// Each group consumes the topic of the same name, and behaves differently during three minutes.
 func TestKctlAndConsoleExplainConsumerLag(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
@@ -245,7 +251,8 @@ func TestKctlAndConsoleExplainConsumerLag(t *testing.T) {
 	s.commit("stuck", "stuck", 0, 0, 0, 0, 7)
 	s.expect("topic trim lost --before-offset 6 --yes", 0)
 	s.expect("share-group reset jobs --to start --topic slow --allow-new-topics --yes", 0)
-	// Two groups have read a transaction, and stand at its marker as most clients do.
+	// Two groups have read a transaction, and have committed the offset of its marker, as most
+	// clients do.
 	payments := s.transactional("payments")
 	s.write(payments, "held", 0, 2)
 	s.write(payments, "done", 0, 2)
@@ -315,7 +322,7 @@ func TestKctlAndConsoleExplainConsumerLag(t *testing.T) {
 		return strings.Contains(s.page("/"), "The group consumes 4 records/s while producers write 8/s")
 	})
 
-	s.advance(7 * time.Minute) // the habits of a group that has never moved are unknown
+	s.advance(7 * time.Minute) // a group that has never advanced has no known commit interval
 	s.measure()
 	s.expect("doctor --only group-trouble -o jsonl", exit.Unhealthy, `"warning".*group held.*blocked by`,
 		`"warning".*group stuck.*partition 4`, "!group (done|dirty|jobs|polls)")
@@ -450,7 +457,7 @@ func TestDeadBrokersYieldOneFindingAndUnknownValues(t *testing.T) {
 		_, stderr, status := execute(t, "", s.argv("partition rebalance --timeout 10m")...)
 		return status == exit.Timeout && strings.Contains(stderr, "unavailable: the cluster has no controller")
 	})
-	// A client that does not retry fails as kctl's does after some seconds.
+	// A client that does not retry fails immediately, as kctl's client does after a few seconds.
 	_, err := kadm.NewClient(s.client(kgo.RequestRetries(0))).CreateTopic(t.Context(), 1, 1, nil, "new")
 	if status, _ := exit.Classify(err); status != exit.Timeout || exit.Text(err) != "the cluster has no controller" {
 		t.Errorf("a change fails with status %d: %v", status, err)

@@ -27,7 +27,7 @@ func (s *fakeClockCluster) restartAll() {
 	s.measure()
 }
 
-// startConsumer returns a consumer that has got a record.
+// startConsumer returns a consumer that has already received a record.
 func (s fakeClockCluster) startConsumer(topic string, opts ...kgo.Opt) *kgo.Client {
 	cl := s.client(append(opts, kgo.ConsumeTopics(topic), kgo.FetchMaxWait(100*time.Millisecond))...)
 	s.waitUntil("a record is read", func() bool { return cl.PollFetches(s.Context()).NumRecords() > 0 })
@@ -89,7 +89,8 @@ func TestDeadConsumersOfEveryGroupTypeAreDetectedAfterRestart(t *testing.T) {
 	s.expect(doctor, 0, "!classic")
 }
 
-// One broker has a topic's only replica, so most coordinators must ask for its log start.
+// The topic's only replica is on one broker, so most coordinators must ask that broker for the log
+// start offset.
 func TestGroupDataLossIsReportedUntilDismissed(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newFakeClockCluster(t)
@@ -114,7 +115,7 @@ func TestGroupDataLossIsReportedUntilDismissed(t *testing.T) {
 	s.expect("consume far -g far -s start -n 2", 0)
 	s.check(s.startConsumer("t", kgo.ConsumerGroup("consumer"), kgo.ServerSideBalancer()).CommitUncommittedOffsets(t.Context()))
 	s.startConsumer("t", kgo.ShareGroup("share"))
-	slow.commitAt(10)  // the leader has refused a fetch at its offset
+	slow.commitAt(10)  // a fetch at its offset was out of range
 	quick.commitAt(10) // it had read the records
 	s.expect("doctor --only group-trouble", 0, "group reset +The group has lost 6", "!nothing to do")
 	s.expect("group reset reset --to end --yes", 0)

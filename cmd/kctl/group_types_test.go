@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// startGroupsBroker has a topic t with 5 and 3 records. Members need no heartbeats to stay.
+// startGroupsBroker starts a broker with a topic t, whose partitions have 5 and 3 records. Members
+// stay in their group without heartbeats.
 func startGroupsBroker(t *testing.T) harness {
 	w := startSingleBroker(t, karsttest.Topic("t", 2), karsttest.Setting("group.streams.initial.rebalance.delay.ms", "0"),
 		karsttest.Setting("group.streams.session.timeout.ms", "1h"), karsttest.Setting("group.consumer.session.timeout.ms", "1h"),

@@ -17,7 +17,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// harness runs kctl and has a client of its own, to compare what kctl says with what the cluster has.
+// harness runs kctl commands. It has a client of its own, to compare kctl's output with the actual
+// state of the cluster.
 type harness struct {
 	*testing.T
 	addr   string
@@ -75,7 +76,8 @@ func (w harness) argv(line string) []string {
 	return append(strings.Fields(line), "--bootstrap-server", w.addr)
 }
 
-// expect runs a command and matches its output against patterns; one that starts with ! must not match.
+// expect runs a command, checks its exit status and matches its output against patterns. A pattern
+// that starts with ! must not match.
 func (w harness) expect(line string, status int, patterns ...string) (stdout string) {
 	w.Helper()
 	stdout, stderr, got := execute(w.T, "", w.argv(line)...)

@@ -20,8 +20,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// stableFindings returns "id: evidence" of the warnings and critical findings in a table of severity, id,
-// subject and evidence. It leaves out what changes from one second to the next.
+// stableFindings returns "id: evidence" for the warnings and critical findings in a table of
+// severity, id, subject and evidence. It omits what changes from one second to the next.
 func (w harness) stableFindings(table string) (out []string) {
 	rows, err := csv.NewReader(strings.NewReader(table)).ReadAll()
 	w.check(err)

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-// quietInput calls waiting, and then says nothing until the test ends.
+// quietInput is an io.Reader that calls waiting, and then blocks until the test ends.
 type quietInput struct {
 	t       *testing.T
 	waiting func()

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// TestInvalidCommandsExitWithStatusAndReason: what is asked for wrongly, or does not exist, ends with the status that scripts look at and a
-// sentence that says why.
+// An invalid command, or one that refers to something that does not exist, exits with the status
+// that scripts expect and a message that gives the reason.
 func TestInvalidCommandsExitWithStatusAndReason(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1))
 	at := []string{"-b", b.Bootstrap()[0], "--timeout", "60s"}
@@ -99,7 +99,7 @@ func TestInvalidCommandsExitWithStatusAndReason(t *testing.T) {
 	}
 }
 
-// A group that is moved by more than there is goes to the end, or to the start.
+// An offset shift beyond the bounds of the log moves the group to the log's end or start.
 func TestHugeOffsetShiftsAreClampedToTheLog(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1))
 	at := func(stdin string, line ...string) string {
@@ -119,7 +119,8 @@ func TestHugeOffsetShiftsAreClampedToTheLog(t *testing.T) {
 	}
 }
 
-// The tools of Kafka's names wait for what brokers show, which is a setting's canonical form.
+// The Kafka-compatible tools wait until brokers report the new value, and brokers report a setting
+// in its canonical form.
 func TestKafkaToolsAcceptNonCanonicalSettingValues(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1))
 	for _, pair := range []string{"cleanup.policy=[compact, delete]", "retention.ms= 5000 "} {

@@ -18,7 +18,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// toolAt returns a function that runs a tool and holds its exit status and output against the given ones.
+// toolAt returns a function that runs a tool and compares its exit status and output with the
+// expected ones.
 func toolAt(t *testing.T, tool string, bootstrap []string) func(args string, status int, pattern string) {
 	return func(args string, want int, pattern string) {
 		t.Helper()
@@ -89,7 +90,8 @@ func TestKafkaTransactionsTool(t *testing.T) {
 	tool("describe-producers --topic t --partition 0", 0, `\t1 +\t\n4711 .*\tNone `)
 	tool("forceTerminateTransaction --transactionalId pay-3", 0, "")
 	tool("describe-producers --topic t --partition 0", 0, `\tNone +\t\n4711 `)
-	// A marker of an old epoch is refused with its cause, where Kafka says UNKNOWN_SERVER_ERROR.
+	// A marker with an old epoch is rejected with the actual cause, whereas Kafka returns
+	// UNKNOWN_SERVER_ERROR.
 	tool("abort --topic t --partition 0 --producer-id 4711 --producer-epoch 3 --coordinator-epoch 0", 0, "^$")
 	tool("abort --topic t --partition 0 --producer-id 4711 --producer-epoch 2 --coordinator-epoch 0", 1, "INVALID_PRODUCER_EPOCH")
 }

@@ -15,7 +15,7 @@ func TestRiskyAccessChangesAreRejectedOrWarnedAbout(t *testing.T) {
 		t.Errorf("a first user named * has the status %d", status)
 	}
 
-	// A script may create the ACLs first. It is shown them, and is not asked.
+	// A script may create the ACLs first. The command then lists them, and does not prompt.
 	s.expect("acl create --allow root --role admin", 0)
 	s.expect("user create root"+password, 0, "warning: user root will inherit the existing ACL")
 	s.expect("apply -f "+s.file("users: [{name: '*', password: '@"+secret+"'}]"), exit.Usage, "cannot be named")

@@ -125,10 +125,10 @@ func TestDataOfARunningBrokerIsNotVerified(t *testing.T) {
 	}
 }
 
-// A broker that goes away in the middle is an error in bounded time.
+// If the broker stops while records are being produced, the command fails in bounded time.
 func TestProduceTimesOutWhenBrokerIsGone(t *testing.T) {
-	// On a busy machine the first record may miss a short timeout too. That shows nothing, so the
-	// test begins again with a longer one.
+	// On a busy machine even the first record may miss a short timeout. Such a run is inconclusive,
+	// so the test retries with a longer timeout.
 	for timeout := 500 * time.Millisecond; timeout < time.Minute; timeout *= 2 {
 		b := karsttest.Start(t, karsttest.Topic("t", 1))
 		w := newHarness(t, b.Bootstrap()[0])

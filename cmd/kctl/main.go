@@ -1,6 +1,10 @@
-// Command kctl runs the broker (kctl serve) and administers clusters. Most commands use Apache Kafka's public protocol and work with any
-// compatible cluster; those that manage Karst's own membership use its private API. Each noun has a package under internal. Results go
-// to stdout and diagnostics to stderr. Package exit defines the exit statuses.
+// Command kctl runs the broker (kctl serve) and administers clusters. Most commands use Apache
+// Kafka's public protocol and work with any compatible cluster; those that manage Karst's own
+// membership use its private API.
+//
+// Each command group, such as topic or group, has a package under internal. Package cmdline parses
+// the command line, admin connects to the cluster, output formats the results, ui handles the
+// terminal, and exit defines the exit statuses. Results go to stdout and diagnostics to stderr.
 package main
 
 import (
@@ -46,7 +50,7 @@ import (
 
 func main() { os.Exit(runMain()) }
 
-// runMain is main without the exit, which is what the scripts in testdata run as their kctl.
+// runMain is main without the call to os.Exit. The scripts in testdata run it as their kctl.
 func runMain() int {
 	if subprocess.IsSupervisor(os.Args) {
 		subprocess.RunSupervisor()
@@ -54,13 +58,13 @@ func runMain() int {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	context.AfterFunc(ctx, stop) // a second signal kills
+	context.AfterFunc(ctx, stop) // a second signal kills the process
 	s := ui.NewSession(buildInfo())
 	return s.Exit(run(ctx, s, kafkatools.PrependToolName(os.Args[0], os.Args[1:])))
 }
 
-// commands is the whole tree. A command is added here and nowhere else: help, completion, docs/kctl.md and the tests of
-// the conventions walk this list.
+// commands returns the whole command tree. A new command needs to be registered only here: help,
+// completion, docs/kctl.md and the convention tests all walk this list.
 func commands(s *ui.Session) []*cli.Command {
 	return output.WithSorting(slices.Concat(
 		cmdline.InCategory("Topics and records",

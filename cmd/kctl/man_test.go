@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// TestManPagesMatchHelp: every command has a page with its flags and examples, in macros that man(7) knows.
+// Every command has a man page with its flags and examples, which uses only the macros of man(7).
 func TestManPagesMatchHelp(t *testing.T) {
 	testkit.Slow(t)
 	dir := filepath.Join(t.TempDir(), "man1")

@@ -36,7 +36,7 @@ func TestMirrorCutoverReportsRecordsThatWereNeverMirrored(t *testing.T) {
 	m.source.fill("t", "value", 1)
 	m.awaitEnd("t", 1)
 	end, missed := 1, 0
-	m.waitUntil("the copy has missed records", func() bool { // a fetch that is under way outlasts a pause
+	m.waitUntil("the copy has missed records", func() bool { // a fetch in flight completes despite the pause
 		m.expect("mirror pause old", 0)
 		m.source.fill("t", "value", 4)
 		end += 4

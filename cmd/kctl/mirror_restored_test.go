@@ -7,7 +7,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// A restored main site revives no revoked rule and no deleted topic, and loses no later grant.
+// A primary cluster that is restored from a backup must not resurrect a revoked ACL or a deleted
+// topic, or remove a later grant.
 func TestRestoredPrimaryDoesNotResurrectDeletedTopicsOrACLs(t *testing.T) {
 	testkit.SlowParallel(t)
 	const often = "mirror.metadata.refresh.interval.ms=100"

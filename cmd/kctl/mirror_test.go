@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// mirrorPair is a broker that gets a copy, and its source.
+// mirrorPair is a mirror's destination broker and its source.
 type mirrorPair struct {
 	harness
 	source       harness
@@ -48,7 +48,7 @@ func (m mirrorPair) create(flags string) {
 	m.expect("mirror status old --wait --timeout 2m", 0, "caught up")
 }
 
-// write returns what a producer is told.
+// write produces a record and returns the producer's error.
 func (w harness) write(topic string) error {
 	cl := w.client()
 	defer cl.Close()
@@ -60,7 +60,7 @@ func (w harness) write(topic string) error {
 func (w harness) awaitEnd(topic string, want int64) {
 	w.Helper()
 	w.waitUntil(fmt.Sprintf("%s ends at %d", topic, want), func() bool {
-		ends, _ := w.adm.ListEndOffsets(w.Context(), topic) // it is asked again
+		ends, _ := w.adm.ListEndOffsets(w.Context(), topic) // the request is retried
 		end, ok := ends.Lookup(topic, 0)
 		return ok && end.Err == nil && end.Offset == want
 	})
@@ -79,7 +79,7 @@ func TestMirrorCommandOutputMatchesClientView(t *testing.T) {
 	m.source.commit("billing", "orders", 7, 5)
 	from := " --from " + m.source.addr
 
-	m.waitUntil("the preview has counted", func() bool { // a slow source leaves figures unknown
+	m.waitUntil("the preview has counted", func() bool { // a slow source leaves the counts unknown
 		plan := m.expect("mirror create old --dry-run --topics orders"+from, 0, "!ordersX", "nothing was changed")
 		return regexp.MustCompile(`(?s)orders +2 +42 .*1 group`).MatchString(plan)
 	})

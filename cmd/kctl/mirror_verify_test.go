@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// startSecuredPair starts a source and a cluster for the copy, both with an authorizer.
+// startSecuredPair starts a source cluster and a destination cluster, both with an authorizer.
 func startSecuredPair(t *testing.T) (source, here securedBroker) {
 	source = startSecured(t, filepath.Join(t.TempDir(), "certs"))
 	here = startSecured(t, filepath.Join(t.TempDir(), "certs"), "mirror.metadata.refresh.interval.ms=100")
@@ -92,13 +92,14 @@ func TestMirrorVerifyComparesMoreThanRecords(t *testing.T) {
 	here.expect("mirror back old", 0, "!topic trim")
 }
 
-// A copied offset stops at the end of the copied records, and must follow when they have arrived.
+// A mirrored group offset is capped at the end of the mirrored records, and must advance when the
+// remaining records arrive.
 func TestMirrorVerifyWaitsForOffsetsAheadOfMirroredRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	m := startMirrorPair(t, karsttest.Topic("orders", 1))
 	m.create("")
 	m.expect("config set broker default mirror.replication.throttled.rate=200000", 0)
-	m.source.fill("orders", strings.Repeat("v", 900_000), 1) // takes the rate of some seconds
+	m.source.fill("orders", strings.Repeat("v", 900_000), 1) // takes several seconds at the throttled rate
 	m.awaitEnd("orders", 1)
 	m.source.fill("orders", "v", 3)
 	m.source.commit("billing", "orders", 4)
@@ -153,8 +154,8 @@ func (w harness) writeKeys(topic string, words ...string) {
 	}
 }
 
-// TestMirrorFailbackThenSecondMigration goes back after a tombstone has expired, cancels that, and at last
-// tries the move again with the steps of docs/migration.md.
+// TestMirrorFailbackThenSecondMigration starts a failback after a tombstone has expired, cancels
+// it, and finally repeats the migration with the steps in docs/migration.md.
 func TestMirrorFailbackThenSecondMigration(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-// TestJSONKeysAreSnakeCase holds what every command that takes -o promises: stable keys with a meaning.
+// Every command that accepts -o must have stable, documented snake_case keys.
 func TestJSONKeysAreSnakeCase(t *testing.T) {
 	for _, p := range leafPaths(testTree(), nil) {
 		if cmdline.FindFlag(p.leaf.Flags, "no-headers") == nil {

@@ -27,7 +27,7 @@ func (w harness) table(b *karsttest.Broker, path, name string) json.RawMessage {
 	return page[name]
 }
 
-// findingCounts counts findings by their series in karst_findings.
+// findingCounts counts findings, keyed by their series in the karst_findings metric.
 type findingCounts map[string]float64
 
 // hostDependentFindings matches the findings that depend on where and when the test runs.
@@ -35,7 +35,7 @@ var hostDependentFindings = regexp.MustCompile("listener-loopback|clock-skew|dis
 
 func findingsInJSON(text []byte) findingCounts {
 	var rows []struct{ ID, Severity string }
-	_ = json.Unmarshal(text, &rows) // an error leaves none, and callers expect some
+	_ = json.Unmarshal(text, &rows) // on error there are no rows, which fails the caller
 	counts := findingCounts{}
 	for _, f := range rows {
 		if !hostDependentFindings.MatchString(f.ID) {
@@ -61,8 +61,8 @@ func (w harness) doctorFindings() findingCounts {
 	return findingsInJSON([]byte(out))
 }
 
-// awaitSameFindings waits until doctor, the console and the metrics of all brokers together have the
-// same findings, of which one has the given id.
+// awaitSameFindings waits until kctl doctor, the console and the combined metrics of all brokers
+// report the same findings, one of which has the given id.
 func (w harness) awaitSameFindings(id string, brokers ...*karsttest.Broker) {
 	w.Helper()
 	testkit.AwaitCostly(w.T, func() error {

@@ -10,8 +10,8 @@ import (
 // The user's name has the characters that SCRAM must escape.
 const specialCharUser, specialCharPassword = "@,a=b", " pä+ss=%20& "
 
-// logIn returns the likely readings of specialCharPassword that a user can log in with, and the browser of
-// the last such login.
+// logIn tries the likely interpretations of specialCharPassword in the console. It returns those
+// that are accepted, and the browser of the last successful attempt.
 func (s consoleHarness) logIn(user string) (browser *http.Client, accepted []string) {
 	browser = newBrowser()
 	for _, password := range []string{specialCharPassword, strings.TrimSpace(specialCharPassword)} {
@@ -24,8 +24,8 @@ func (s consoleHarness) logIn(user string) (browser *http.Client, accepted []str
 	return browser, accepted
 }
 
-// watchAuthentication reports the HTTP status of a session of specialCharUser before and after a change, and which
-// passwords work after it.
+// watchAuthentication reports the HTTP status of a session of specialCharUser before and after a
+// change, and which passwords work after it.
 func watchAuthentication(s consoleHarness, name string) func() string {
 	user := strings.ReplaceAll(specialCharUser, "@", name)
 	earlier, _ := s.logIn(user)
@@ -63,8 +63,8 @@ func passwordCases() []formCase {
 	}
 }
 
-// accessCases give awkward input to the forms for users, ACLs, quotas, drains, reassignments and
-// backups. They continue formCases.
+// accessCases submit edge-case input to the forms for users, ACLs, quotas, drains, reassignments
+// and backups. They run after formCases.
 func accessCases() []formCase {
 	const (
 		acls   = "acl list --principal @ --principal @-app -o csv"
@@ -151,7 +151,7 @@ func accessCases() []formCase {
 			form: "Set throttle", page: "/moves", fields: "rate=1MiB/s", line: "partition reassign --throttle 1MiB/s --yes",
 			want: "no reassignment is copying data", rejected: true,
 		},
-		{ // A move to a draining broker keeps running.
+		{ // A reassignment to a draining broker keeps running.
 			form: "Move partition", page: "/moves", fields: "topic=@-moved&partition=0&brokers=3,+2&throttle=0.5MiB",
 			before: "broker drain 2 --no-wait", line: "partition reassign --throttle 0.5MiB --yes --file <3,2",
 			shows: moves, stored: `\[3 2\],524288,broker 2 is draining`,

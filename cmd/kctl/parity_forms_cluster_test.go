@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// clusterCases give awkward input to the forms that affect a whole cluster or broker.
+// clusterCases submit edge-case input to the forms that affect a whole cluster or broker.
 func clusterCases() []formCase {
 	const (
 		backups = "backup list -o go={{.state}},{{.topics}},{{.bytes}},{{if~.expires}}expires{{else}}kept{{end}}"
@@ -48,8 +48,8 @@ func startBackedUp(t *testing.T) consoleHarness {
 	return s
 }
 
-// startUnbalanced starts two brokers, of which the first has all data. It is too much to copy during
-// a test with a low throttle.
+// startUnbalanced starts two brokers, of which the first has all the data. With a low throttle, a
+// reassignment of that data does not finish during the test.
 func startUnbalanced(t *testing.T) consoleHarness {
 	c := karsttest.StartCluster(t, 2, withConsole()...)
 	s := newConsoleHarness(t, c.Bootstrap()[0], c.Broker(1).Broker().HTTPAddr())

@@ -7,8 +7,8 @@ const (
 	committed = " -o go={{.topic}}:{{.partition}}={{.offset}}"
 )
 
-// ambiguousInputCases gives the forms of topics, settings, groups and schemas input that is easy to misread.
-// In a command, ~ stands for a space within an argument.
+// ambiguousInputCases submit input that is easy to misparse to the forms for topics, settings,
+// groups and schemas. In a command, ~ represents a space within an argument.
 var ambiguousInputCases = []formCase{
 	{
 		form: "Create topic", page: "/topics",

@@ -2,37 +2,40 @@ package main
 
 import "testing"
 
-// formCase is one wish, as a form and as a command. Each surface has a topic, a group, a user, a
-// mirror and more of its own, and @ stands for their name. The cases build on each other.
+// formCase is one change, expressed both as a console form and as a kctl command. Each frontend
+// (kctl or the console) has its own topic, group, user, mirror and so on, and @ is replaced by
+// their name. The cases build on each other.
 type formCase struct {
 	form, page, fields string
 	link               string // the text of the link on the page that leads to the form, if any
 	before             string // a command that prepares the case
-	reset              string // a command that runs before each surface, to undo a change that both would see
+	reset              string // a command that runs before each frontend, to undo a change that both would see
 	line               string // after < comes the content of a file, or the replicas of partition 0
-	want               string // a pattern for the refusal, or for the losses and warnings; "" if there are none
-	word               string // what kctl wants typed; "" if nothing is lost
+	want               string // a pattern for the error, or for the losses and warnings; "" if there are none
+	word               string // the confirmation word that kctl asks for; "" if nothing is lost
 	rejected           bool
-	// shows is a command that prints what was stored. Its output must match the pattern stored, and
-	// must be the same for both surfaces.
+	// shows is a command that prints what was stored. Its output must match the pattern in stored,
+	// and must be the same for both frontends.
 	shows, stored string
 	// watch replaces shows if no command prints what was stored. It is called before the change, and
 	// its result after it.
 	watch func(s consoleHarness, name string) func() string
-	// cluster starts a cluster for each surface, for a change that affects a whole cluster.
+	// cluster starts a separate cluster for each frontend, for a change that affects a whole
+	// cluster.
 	cluster func(*testing.T) consoleHarness
 }
 
-// exemptForms has the forms that store nothing or have no equivalent in kctl, each with the reason.
+// exemptForms lists the forms that store nothing or have no equivalent in kctl, each with the
+// reason.
 var exemptForms = map[string]string{
 	"Log in":         "it changes nothing in the cluster",
 	"Run the checks": "likewise",
 	"Resend":         "kctl has no such command",
 }
 
-// computedTitles has the titles that the console's source does not spell out in the form.
+// computedTitles lists the form titles that are not string literals in the console's source.
 var computedTitles = map[string][]string{
-	"actions.go: f.Title":                nil, // the question about another form
+	"actions.go: f.Title":                nil, // the confirmation prompt of another form
 	"request.go: title":                  nil, // it chooses what a page shows
 	"login.go: loginTitle":               {"Log in"},
 	"group_reset.go: title":              {"Reset while running", "Skip while running"},

@@ -50,13 +50,13 @@ func consoleForms(t *testing.T) (titles []string) {
 	return titles
 }
 
-// changeOutcome is what a surface says about a change.
+// changeOutcome is what a frontend (kctl or the console) reports about a change.
 type changeOutcome struct {
 	rejection        string
 	losses, warnings []string
 }
 
-// consoleHarness is a cluster with a browser for its console.
+// consoleHarness is a harness with a browser for the cluster's console.
 type consoleHarness struct {
 	harness
 	url     string
@@ -142,7 +142,7 @@ func (s consoleHarness) inConsole(c formCase) (got changeOutcome) {
 	}
 	s.waitUntil(c.page+" offers "+c.form, func() bool {
 		_, page := s.read(s.browser.Get(s.url + own(c.page)))
-		// A live form has its warning before it is sent.
+		// A form for a live change shows its warning before it is submitted.
 		got.warnings = captures("("+regexp.QuoteMeta(groupops.LiveEffect)+")", html.UnescapeString(page))
 		if c.form == "Apply reset" {
 			got.warnings = captures(`(?s)<p class="note warn".*?<span>(.*?)</span>`, stripResourceNames(pageToText(page)))
@@ -189,7 +189,8 @@ func (s consoleHarness) inKctl(c formCase) (got changeOutcome) {
 	}
 	errText := stripResourceNames(errOut.String())
 	got.losses, got.warnings = captures(`(?m)^  (.*[^:\n])$`, errText), captures(`warning: (.*)`, errText)
-	// A starved cluster can hold an election at any time. That warning is true, but is not about the change.
+	// A cluster that is short of CPU can hold an election at any time. That warning is correct, but
+	// is unrelated to the change.
 	got.warnings = slices.DeleteFunc(got.warnings, func(w string) bool {
 		return strings.Contains(w, "has no controller") || strings.Contains(w, "cannot reach a controller")
 	})
@@ -199,7 +200,8 @@ func (s consoleHarness) inKctl(c formCase) (got changeOutcome) {
 	return got
 }
 
-// applyChange makes the change through one surface. It then waits until what is stored matches c.stored.
+// applyChange makes the change through one frontend. It then waits until what is stored matches
+// c.stored.
 func (s consoleHarness) applyChange(c formCase, name string, frontend func(consoleHarness, formCase) changeOutcome) (got changeOutcome, stored string) {
 	if c.cluster != nil {
 		s = c.cluster(s.T)
@@ -226,13 +228,14 @@ func (s consoleHarness) applyChange(c formCase, name string, frontend func(conso
 	return got, stored
 }
 
-// pageToText turns the code and the times of a page back into the text that kctl prints.
+// pageToText converts the code elements and the times in a page back into the text that kctl
+// prints.
 func pageToText(page string) string {
 	page = regexp.MustCompile(`<time datetime="([^"]*)\.000Z">.*?</time>`).ReplaceAllString(page, "${1}Z")
 	return html.UnescapeString(strings.NewReplacer("<code>", "`", "</code>", "`").Replace(page))
 }
 
-// stripResourceNames takes out what differs between the things of the two surfaces.
+// stripResourceNames removes what differs between the resources of the two frontends.
 func stripResourceNames(text string) string {
 	const own = kctlResource + "|" + consoleResource + `|producer \d+|\d+m?s? ago|undelete [\w-]{22}`
 	return regexp.MustCompile(own).ReplaceAllString(text, "@")

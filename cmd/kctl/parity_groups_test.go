@@ -23,7 +23,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// seededRand returns the same numbers in every run, unless SEED chooses others.
+// seededRand returns a generator that yields the same numbers in every run, unless SEED selects
+// others.
 func seededRand(t *testing.T) *rand.Rand {
 	seed, _ := strconv.ParseUint(os.Getenv("SEED"), 10, 64)
 	t.Logf("SEED=%d", seed)
@@ -39,20 +40,20 @@ func sample(scrape, series string) float64 {
 	return value
 }
 
-// What an offset of a logModel holds, if not a record of a known age.
+// Special values in logModel.hours, for offsets that do not hold a record of a known age.
 const (
 	noRecord    = 0
 	noTimestamp = -1
 )
 
-// logModel is the test's own account of a topic with one partition.
+// logModel is the test's own model of a topic with one partition.
 type logModel struct {
 	topic string
 	start int
 	hours []int // by offset: the age of the record
 }
 
-// appendBatch appends one of five kinds of batch.
+// appendBatch appends one of five kinds of batch, with random contents.
 func (l *logModel) appendBatch(s fakeClockCluster, rnd *rand.Rand, txns *kgo.Client, kind int) {
 	const committed, aborted, timeless = 0, 1, 2
 	cl := s.cl
@@ -80,7 +81,7 @@ func (l *logModel) appendBatch(s fakeClockCluster, rnd *rand.Rand, txns *kgo.Cli
 	s.awaitEnd(l.topic, int64(len(l.hours)))
 }
 
-// expectedLag is what every surface must say about a group. -1 is "unknown".
+// expectedLag is what kctl, the console and the metrics must report about a group. -1 is "unknown".
 type expectedLag struct {
 	group, topic       string
 	lag, behind, hours int
@@ -109,7 +110,7 @@ func TestKctlConsoleAndMetricsReportSameLag(t *testing.T) {
 	logs, rnd := []*logModel{{topic: "a"}, {topic: "b"}, {topic: "c"}}, seededRand(t)
 	s := newFakeClockCluster(t, karsttest.Topic("a", 1), karsttest.Topic("b", 1), karsttest.Topic("c", 1))
 	txns := s.client(kgo.TransactionalID("drawn"))
-	for round := range 2 { // in the second, the brokers must not go by what they have found in the first
+	for round := range 2 { // in the second round, brokers must not reuse results from the first
 		var all []expectedLag
 		for i, l := range logs {
 			l.appendBatch(s, rnd, txns, rnd.IntN(5))
@@ -136,7 +137,7 @@ func TestKctlConsoleAndMetricsReportSameLag(t *testing.T) {
 	s.awaitSameFindings("group-trouble", s.cluster.Broker(1), s.cluster.Broker(2), s.cluster.Broker(3))
 }
 
-// checkLagValues compares the values of kctl, the console and the metrics with what is right.
+// checkLagValues compares the values from kctl, the console and the metrics with the expected ones.
 func (s fakeClockCluster) checkLagValues(want expectedLag) error {
 	differs := func(lag, seconds float64) bool {
 		if seconds > 0 {
@@ -166,8 +167,8 @@ func (s fakeClockCluster) checkLagValues(want expectedLag) error {
 	return testkit.ErrorUnless(!differs(lag, seconds), "the metrics have %v and %v s, want %+v", lag, seconds, want)
 }
 
-// checkNextRecordSearch checks kctl's own search for the next record, which it uses against Apache Kafka. The
-// brokers do not offer the coordinator's report to the scene's client.
+// checkNextRecordSearch checks kctl's own search for the next record, which it uses against Apache
+// Kafka. The brokers do not offer the coordinator's lag report to the test's ordinary client.
 func (s fakeClockCluster) checkNextRecordSearch(m *groupops.LagMeter, want expectedLag) error {
 	c := ops.Client{Kafka: s.cl, Admin: s.adm, Timeout: time.Minute, Now: s.now}
 	groups, err := m.Groups(s.Context(), c, []string{want.group})
@@ -249,7 +250,7 @@ func TestLagIncludesRecordsAtReusedOffsets(t *testing.T) {
 		kadm.AlterPartitionAssignmentsReq{"a": {0: {last.Leader%3 + 1, (last.Leader+1)%3 + 1}}})
 	s.check(err)
 	s.check(moved.Error())
-	for id := 1; id <= 3; id++ { // the old leader must take no more records
+	for id := 1; id <= 3; id++ { // the old leader must accept no more records
 		s.waitUntil("every broker knows the new epoch", func() bool {
 			req := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("a")}}}
 			m, err := req.RequestWith(t.Context(), s.cl.Broker(id))

@@ -54,7 +54,8 @@ func TestKctlAndConsoleReportSameMirrorStatus(t *testing.T) {
 	here.awaitSameMirrorStatus(b, "x", "the source is not responding", exit.Timeout)
 }
 
-// awaitSameMirrorStatus waits until every surface names an obstacle or, if that is empty, says "caught up".
+// awaitSameMirrorStatus waits until every frontend reports the given obstacle or, if that is empty,
+// "caught up".
 func (w harness) awaitSameMirrorStatus(b *karsttest.Broker, name, obstacle string, status int) {
 	w.Helper()
 	want := obstacle == ""

@@ -21,7 +21,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// droppingProxy is a proxy to the witness's broker that closes a connection at each request with a key.
+// droppingProxy starts a proxy to the harness's broker that closes the connection at each request
+// with the given API key.
 func (w harness) droppingProxy(key int16) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	w.check(err)
@@ -61,7 +62,8 @@ func TestDoctorWarnsIfNoBrokerDescribesTheCluster(t *testing.T) {
 	w.expect("doctor --only dir-full", exit.Unhealthy, "warning +not-checked +the brokers", "!nothing to do")
 }
 
-// A broker lists its own requests only to kctl, so to any other client it looks like Apache Kafka.
+// A broker advertises Karst's private APIs only to kctl, so to any other client it looks like
+// Apache Kafka.
 func TestBrokerWithoutPrivateAPIsIsNotAFailure(t *testing.T) {
 	t.Parallel()
 	cl := startSingleBroker(t).client(kgo.MaxVersions(nil))

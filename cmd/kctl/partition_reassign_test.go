@@ -57,7 +57,7 @@ func TestCommandsAccountForRunningReassignment(t *testing.T) {
 	w.expect(plan("small", 1)+" --verify", 0, "is completed", "!Clearing")
 	w.expect(plan("small", 3)+" --execute", 1, "--additional")
 	w.expect("partition reassign big --to 2 --yes --wait --timeout 2s", exit.Timeout, "!done")
-	w.expect("partition reassign big --to 3", 0, `big +0 +1 +3 +3 +planned`) // one replica, though it has two for now
+	w.expect("partition reassign big --to 3", 0, `big +0 +1 +3 +3 +planned`) // the target is one replica, although there are two for now
 	w.expect("apply -f "+w.file("topics: [{name: big, replication_factor: 1}]"), 0, "nothing to change")
 	w.expect("partition reassign --cancel", 0, "dry run")
 	has("big", "2,1", 1)

@@ -92,7 +92,7 @@ func TestAKeyIsReadFromItsPartition(t *testing.T) {
 	crc := func(key []byte, n int) int { return int(crc32.ChecksumIEEE(key) % uint32(n)) }
 	for topic, hash := range map[string]kgo.PartitionerHasher{"java": nil, "rdkafka": crc} {
 		own := write(topic, hash, 6)[17].Partition
-		// Strays in the middle of other partitions, where no sample sees them.
+		// These records are in the middle of other partitions, where sampling does not find them.
 		w.expect(fmt.Sprintf("produce %s -k customer-17 -p %d --file %s", topic, (own+1)%6, w.file("stray")), 0)
 		for p := range 6 {
 			w.expect(fmt.Sprintf("produce %s -k lost-%d -p 0 --file %s", topic, p, w.file("found")), 0)

@@ -24,7 +24,7 @@ func TestProduceAcceptsCommonFileEncodingsAndLayouts(t *testing.T) {
 	w.expect("produce t --input jsonl --file "+w.file(`{"id":7}`), exit.Usage, "use --input lines")
 	w.expect("produce t --input jsonl --file "+w.file(`{"headers":{"a":"b"}}`), exit.Usage, "headers: expected a list of pairs")
 	if t.Failed() {
-		return // readAll would wait for records that were refused
+		return // readAll would wait for the rejected records
 	}
 	for _, r := range readAll(t, w.addr, "t", 4)[0] {
 		if string(r.Key) != "k" || string(r.Value) != "v" {
@@ -38,7 +38,7 @@ func TestProduceAcceptsCommonFileEncodingsAndLayouts(t *testing.T) {
 
 func TestProduceReportsCauseOfRetries(t *testing.T) {
 	w := startSingleBroker(t, karsttest.OnDisk(t.TempDir()), karsttest.Setting("karst.disk.reserve", "1000000GiB"), karsttest.Topic("t", 1))
-	w.waitUntil("produce names the disk error", func() bool { // on a busy machine the timeout may come before the first answer
+	w.waitUntil("produce names the disk error", func() bool { // on a busy machine the timeout may precede the first response
 		_, stderr, status := execute(t, "v\n", w.argv("produce t --timeout 1s")...)
 		t.Log(stderr)
 		return status == exit.Timeout && strings.Contains(stderr, "the last error was: KAFKA_STORAGE_ERROR (56)") &&
@@ -58,7 +58,7 @@ func TestConsumeReportsBlockingOpenTransaction(t *testing.T) {
 	openTxn(t, b, "pay")
 	w.expect("consume t", 0, "open transaction blocks reads of t-0 from offset 0")
 	w.expect("consume t -g g -s end", 0, "open transaction blocks reads of t-0")
-	w.assertOffsets("g", "0") // the end for this reader is the stable offset
+	w.assertOffsets("g", "0") // for this consumer the log ends at the last stable offset
 }
 
 func TestControlCharactersDoNotReachATerminal(t *testing.T) {

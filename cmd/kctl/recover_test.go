@@ -37,7 +37,7 @@ func TestDryRunOfRecoverLeavesTheDirectoryAlone(t *testing.T) {
 	b := karsttest.Start(t, karsttest.OnDisk(data), karsttest.Topic("orders", 1))
 	w := newHarness(t, b.Bootstrap()[0])
 	b.Stop()
-	// A start would make the lock file again, and delete the unfinished snapshot.
+	// Starting the broker would recreate the lock file, and delete the unfinished snapshot.
 	w.check(os.Remove(filepath.Join(data, "cluster.lock")))
 	w.check(os.Mkdir(filepath.Join(data, "raft", "snapshots", "9-9-9.tmp"), 0o700))
 	for _, mode := range []string{"--dry-run", "--dry-run --forget-cluster"} {

@@ -19,7 +19,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// testCluster is a broker for this test, or what KCTL_TEST_BOOTSTRAP names.
+// testCluster returns the address in KCTL_TEST_BOOTSTRAP, or else that of a broker started for this
+// test.
 func testCluster(t *testing.T) string {
 	t.Helper()
 	if b := os.Getenv("KCTL_TEST_BOOTSTRAP"); b != "" {
@@ -38,8 +39,8 @@ func must(t *testing.T, stdin string, argv ...string) string {
 	return stdout
 }
 
-// TestConsumedRecordsCanBeProducedAgain: ten thousand records of every kind, written by another client, go through
-// `consume -o jsonl | produce --input jsonl` and are the same on the other side.
+// Ten thousand records of every kind, written by another client, must be unchanged after passing
+// through `consume -o jsonl | produce --input jsonl`.
 func TestConsumedRecordsCanBeProducedAgain(t *testing.T) {
 	bootstrap := testCluster(t)
 	from, to := fmt.Sprintf("from-%d", os.Getpid()), fmt.Sprintf("to-%d", os.Getpid())
@@ -120,7 +121,7 @@ func readAll(t *testing.T, bootstrap, topic string, n int) map[int32][]*kgo.Reco
 	return got
 }
 
-// TestDeletePromptsForConfirmationAtATerminal: the name has to be typed, anything else changes nothing.
+// The user must type the name to confirm; any other input changes nothing.
 func TestDeletePromptsForConfirmationAtATerminal(t *testing.T) {
 	bootstrap := testCluster(t)
 	topic := fmt.Sprintf("ask-%d", os.Getpid())
@@ -147,7 +148,7 @@ func TestConsumeShowsLastTenRecordsAtATerminal(t *testing.T) {
 	topic := fmt.Sprintf("tty-%d", os.Getpid())
 	must(t, "", "topic", "create", topic, "-p", "3", "-b", bootstrap)
 	must(t, "", "produce", topic, "--gen", "size=5", "--repeat", "25", "-b", bootstrap)
-	for i := range 12 { // one at a time, so that timestamps say the order
+	for i := range 12 { // one at a time, so that the timestamps are in order
 		must(t, fmt.Sprintf("n%d\n", i), "produce", topic, "-p", fmt.Sprint(i%3), "-b", bootstrap, "--timestamp",
 			fmt.Sprint(time.Now().UnixMilli()+int64(i)))
 	}
@@ -162,7 +163,8 @@ func TestConsumeShowsLastTenRecordsAtATerminal(t *testing.T) {
 	execute(t, "", "topic", "delete", "-y", topic, "-b", bootstrap)
 }
 
-// TestConsumeFollowEndsOnInterrupt: --follow waits, says after a while why nothing comes, and an interrupt is status 130.
+// --follow waits for records, explains after a while why none arrive, and exits with status 130 on
+// an interrupt.
 func TestConsumeFollowEndsOnInterrupt(t *testing.T) {
 	bootstrap := testCluster(t)
 	topic := fmt.Sprintf("follow-%d", os.Getpid())
@@ -173,7 +175,7 @@ func TestConsumeFollowEndsOnInterrupt(t *testing.T) {
 	s, _, errOut := clitest.Session("", nil)
 	begin := s.Now()
 	calls := 0
-	s.Now = func() time.Time { // every look at the clock is a second later
+	s.Now = func() time.Time { // each reading of the clock is a second later
 		calls++
 		return begin.Add(time.Duration(calls) * time.Second)
 	}
@@ -187,7 +189,7 @@ func TestConsumeFollowEndsOnInterrupt(t *testing.T) {
 	}
 }
 
-// waitingWriter does something once a text was written.
+// waitingWriter calls a function once a given text has been written.
 type waitingWriter struct {
 	after string
 	then  func()
@@ -201,8 +203,8 @@ func (w *waitingWriter) Write(b []byte) (int, error) {
 	return w.out.Write(b)
 }
 
-// TestConsumeReachesEndAfterAbortedRecords: read_committed has nothing to show between the last visible record and the end,
-// where an aborted transaction lies in front of an open one. It must end there and not wait.
+// If an aborted transaction precedes an open one, read_committed has nothing to return between the
+// last visible record and the last stable offset. The command must exit there, and not wait.
 func TestConsumeReachesEndAfterAbortedRecords(t *testing.T) {
 	bootstrap := testCluster(t)
 	topic := fmt.Sprintf("aborted-%d", os.Getpid())

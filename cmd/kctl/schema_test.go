@@ -47,7 +47,7 @@ func TestSchemaCommands(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
 		karsttest.Setting("karst.console", "true"))
 	w, url := newHarness(t, b.Bootstrap()[0]), "http://"+b.Broker().HTTPAddr()+"/registry"
-	// api is what a foreign client sees.
+	// api returns what a third-party client sees.
 	api := func(path, want string) {
 		t.Helper()
 		resp, err := http.Get(url + path)
@@ -182,8 +182,8 @@ func TestSchemaFilesAreAcceptedInCommonFormats(t *testing.T) {
 	w.expect("schema register mails --type json -f "+w.file(`{"format":"email"}`), 0, `"email" is not enforced`)
 }
 
-// Other registries cut the list of schemas short, answer a registration with the id alone, and come
-// without a broker.
+// Other registries truncate the list of schemas, respond to a registration with only the id, and
+// run without a broker.
 func TestSchemaCommandsOnAnotherRegistry(t *testing.T) {
 	t.Parallel()
 	version := func(subject string) string {

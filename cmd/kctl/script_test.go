@@ -20,8 +20,9 @@ func TestMain(m *testing.M) {
 	})
 }
 
-// TestScripts runs testdata/script/*.txt, each against a broker of its own. With KCTL_TEST_BOOTSTRAP they run against that
-// cluster instead, Apache Kafka for example: nothing in them is Karst's alone, save where a script says [karst].
+// TestScripts runs testdata/script/*.txt, each against a broker of its own. With
+// KCTL_TEST_BOOTSTRAP they run against that cluster instead, for example Apache Kafka. Only the
+// lines with the condition [karst] are specific to Karst.
 func TestScripts(t *testing.T) {
 	testkit.Slow(t)
 	elsewhere := os.Getenv("KCTL_TEST_BOOTSTRAP")
@@ -34,7 +35,7 @@ func TestScripts(t *testing.T) {
 			}
 			env.Setenv("KCTL_BOOTSTRAP_SERVER", bootstrap)
 			env.Setenv("KCTL_TIMEOUT", "20s")
-			// Topics of a cluster that is used again need names that are not.
+			// The cluster may be reused, so topic names must be unique.
 			env.Setenv("T", "kctl-"+filepath.Base(env.WorkDir)+"-"+time.Now().Format("150405.000"))
 			return nil
 		},

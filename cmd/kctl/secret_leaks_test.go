@@ -54,7 +54,8 @@ func TestErrorsForInvalidSettingsRevealNoSecrets(t *testing.T) {
 	}
 }
 
-// TestPasswordsAppearNowhere gives a broker secrets in every way, uses them rightly and wrongly, and searches all output.
+// TestPasswordsAppearNowhere passes secrets to a broker in every supported way, uses them in
+// successful and failing operations, and searches all output for them.
 func TestPasswordsAppearNowhere(t *testing.T) {
 	testkit.Slow(t)
 	w, data, dir := harness{T: t}, t.TempDir(), t.TempDir()

@@ -28,7 +28,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// securedBroker is a broker with an authorizer. Its witness uses the PLAINTEXT listener, where everybody is a super user.
+// securedBroker is a broker with an authorizer. Its harness uses the PLAINTEXT listener, on which
+// every client is a super user.
 type securedBroker struct {
 	harness
 	broker *karst.Broker
@@ -67,7 +68,7 @@ func startSecured(t *testing.T, certs string, more ...string) securedBroker {
 	return securedBroker{newHarness(t, b.Addr()), b, certs, log.Name()}
 }
 
-// on returns a witness whose commands use a listener with the given client properties.
+// on returns a harness whose commands use a listener with the given client properties.
 func (s securedBroker) on(listener string, properties ...string) harness {
 	text := "security.protocol=" + listener + "\nssl.ca.location=" + s.certs + "/ca.pem\n" + strings.Join(properties, "\n")
 	addr := s.broker.Addr(listener)
@@ -81,7 +82,8 @@ func (s securedBroker) as(user, password string) harness {
 	return s.on("SASL_SSL", "sasl.mechanism=SCRAM-SHA-256", "sasl.username="+user, "sasl.password="+password)
 }
 
-// assertAuthenticates checks with another client which of SCRAM-SHA-256 and SCRAM-SHA-512 accept a password.
+// assertAuthenticates checks with another client which of SCRAM-SHA-256 and SCRAM-SHA-512 accept a
+// password.
 func (s securedBroker) assertAuthenticates(user, password string, want ...bool) {
 	s.Helper()
 	auth, w := scram.Auth{User: user, Pass: password}, s.on("SASL_PLAINTEXT")
@@ -322,7 +324,7 @@ func TestTokenCommands(t *testing.T) {
 	w.expect("kafka-delegation-tokens --expire --expiry-time-period -1 --hmac "+password, 1, "NOT_FOUND")
 }
 
-// kctl logs in by every mechanism and names the wrong setting.
+// kctl authenticates with every mechanism, and on failure identifies the incorrect setting.
 func TestEverySASLMechanismAuthenticates(t *testing.T) {
 	s := startSecured(t, t.TempDir())
 	s.expect("topic create a b", 0)
@@ -369,7 +371,8 @@ func TestEverySASLMechanismAuthenticates(t *testing.T) {
 	s.as("app", "hunter2").expect("cluster status", exit.Denied, "check the user name")
 }
 
-// A user with the usual rights on one topic and one group has none on the cluster, and may not read settings.
+// A user with the usual permissions on one topic and one group has none on the cluster, and may not
+// read settings.
 func TestCommandsNeedOnlyMinimalPermissions(t *testing.T) {
 	testkit.Slow(t)
 	s := startSecured(t, t.TempDir())

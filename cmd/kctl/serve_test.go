@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/clitest"
 )
 
-// karst.memory.limit, or --memory-limit, is what the process stays below. The collector aims an eighth lower.
+// karst.memory.limit, or --memory-limit, is the limit for the whole process. The garbage
+// collector's target is one eighth lower.
 func TestMemoryLimitOfServe(t *testing.T) {
 	before := debug.SetMemoryLimit(-1)
 	t.Cleanup(func() { debug.SetMemoryLimit(before) })

@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// Damage in the only copy of a log: shown, then given up on demand, and all else is served again.
+// Corruption in the only replica of a log is reported, the corrupt range is discarded on request,
+// and all other records are served again.
 func TestStorageRepairOfTheOnlyReplica(t *testing.T) {
 	dir := t.TempDir()
 	b := karsttest.Start(t, karsttest.OnDisk(dir), karsttest.Topic("t", 1))
@@ -43,7 +44,8 @@ func TestStorageRepairOfTheOnlyReplica(t *testing.T) {
 	}
 }
 
-// A directory of Apache Kafka is copied, with ids and the policy of what was compacted, and a broker takes it over.
+// A log directory of Apache Kafka is imported, including its ids and the cleanup policy of
+// compacted topics, and a broker then serves it.
 func TestImportOfKafkasDirectory(t *testing.T) {
 	root := kafkaLogDir(t)
 	if found, _ := filepath.Glob(filepath.Join(root, "*", "plain-0")); len(found) > 0 {

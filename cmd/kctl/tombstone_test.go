@@ -109,7 +109,8 @@ func TestATombstoneErasesNoOtherKey(t *testing.T) {
 		compacted("types", 1))
 	w.registerKeySchemas("id", `"long"`, "customer", customerKey, "order", strings.Replace(customerKey, "Customer", "Order", 1))
 
-	// The producer has moved from text keys to numbers, and has deleted and recreated another key.
+	// The producer has switched from text keys to numbers, and has deleted and recreated another
+	// key.
 	w.store("t", 1, "42", longKey(42), "back")
 	w.expect(`produce t --find-keys=false --tombstone --parse %k\n --file `+w.file("42\nback\n"), 0)
 	w.store("t", 1, "back")

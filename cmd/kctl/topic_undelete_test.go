@@ -32,7 +32,7 @@ func TestUndeleteAfterAProducerHasRecreatedTheTopic(t *testing.T) {
 	s.expect("topic undelete "+original, 0, `orders +2 +1 .* billing +done`)
 	s.expect("group list -o go={{.lag}}", 0, "^4\n$")
 
-	// The name of an existing topic does not stand for the deleted ones.
+	// The name of an existing topic does not select the deleted topics of the same name.
 	s.expect("topic delete orders --purge --yes", 0, "an earlier topic named orders", `orders +purge`)
 	s.expect("topic list --deleted -o go={{.partitions}}", 0, "^1\n$")
 	s.expect("topic delete orders --purge --yes", 0)

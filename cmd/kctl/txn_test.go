@@ -68,7 +68,8 @@ func TestTransactionsAreListedAndAborted(t *testing.T) {
 	}
 }
 
-// TestHangingTransactionIsFoundAndAborted makes one that no coordinator knows, which takes a broker that does not ask.
+// TestHangingTransactionIsFoundAndAborted creates a transaction that no coordinator knows. That
+// requires a broker with transaction verification disabled.
 func TestHangingTransactionIsFoundAndAborted(t *testing.T) {
 	testkit.Slow(t)
 	b := karsttest.Start(t, karsttest.Topic("t", 1), karsttest.Setting("transaction.partition.verification.enable", "false"))
@@ -92,7 +93,7 @@ func TestHangingTransactionIsFoundAndAborted(t *testing.T) {
 	}
 }
 
-// startHangingTxn writes a transactional record of a producer that no coordinator knows.
+// startHangingTxn writes a transactional record from a producer that no coordinator knows.
 func startHangingTxn(t *testing.T, addr, topic string, partition int32) {
 	t.Helper()
 	build := batch.NewBuilder(batch.BuilderOptions{HasProducer: true, ProducerID: 4711, Transactional: true})
@@ -130,7 +131,7 @@ func startHangingTxn(t *testing.T, addr, topic string, partition int32) {
 	}
 }
 
-// pinnedProduceRequest keeps the version of a request, which names its topics.
+// pinnedProduceRequest limits a Produce request to a version that identifies topics by name.
 type pinnedProduceRequest struct{ *kmsg.ProduceRequest }
 
 // MaxVersion implements kmsg.Request.

@@ -62,7 +62,7 @@ func TestNoCommandDropsAFlagOrAPropertySilently(t *testing.T) {
 			for _, f := range c.Flags {
 				name := f.Names()[0]
 				inv := parse(fmt.Sprintf("%s --%s=0x0 --%[2]s=1", path, name))
-				given, err := inv.Context(t.Context()) // a switch refuses the first value
+				given, err := inv.Context(t.Context()) // a boolean flag rejects the first value
 				both := err == nil && len(given.StringSlice(name))+len(given.IntSlice(name)) == 2
 				if both == (len(inv.Warnings()) == 1) {
 					t.Errorf("%s --%s: both values count: %v; warnings: %q", path, name, both, inv.Warnings())

@@ -81,7 +81,7 @@ func TestEveryHintNamesARealCommandOrFlag(t *testing.T) {
 		checkProperty(g.Suggestion)
 		leaf := commandOf(g.Command, g.Suggestion)
 		for name := range strings.FieldsSeq(g.Foreign) {
-			if f := cmdline.FindFlag(leaf.Flags, name); g.Command != "" && f != nil && name != "e" { // -e lacks its value
+			if f := cmdline.FindFlag(leaf.Flags, name); g.Command != "" && f != nil && name != "e" { // -e is missing its value
 				t.Errorf("%s has the flag %s, so its hint is never shown", g.Command, name)
 			}
 		}

@@ -16,11 +16,12 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// A text is something that a user reads: a line of a page or of a packaged file, or a string of the
-// product's source. Nothing compiles these texts, so a renamed flag or a misspelt setting in an
-// advice shows only when somebody is in trouble. docs_references_test.go checks the names in them.
+// A text is something that a user reads: a line of a documentation page or of a packaged file, or a
+// string literal in the product's source. No compiler checks these texts, so a renamed flag or a
+// misspelt setting in a piece of advice would be noticed only during an incident.
+// docs_references_test.go checks the names in them.
 type text struct {
-	file  string // from the root of the tree
+	file  string // relative to the repository root
 	line  int
 	words string
 	fence string // the language of the page's code block around it, "" outside, "plain" for none
@@ -100,7 +101,7 @@ func linesOf(file, content string) (texts []text, _ error) {
 	return texts, nil
 }
 
-// stringsOf returns the string literals of a Go file. A sum of strings is one text.
+// stringsOf returns the string literals of a Go file. A concatenation of strings is one text.
 func stringsOf(file, content string) (texts []text, _ error) {
 	fset := token.NewFileSet()
 	parsed, err := parser.ParseFile(fset, file, content, parser.SkipObjectResolution)

@@ -14,8 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// nextVersion is the release that this source leads to. The workflow that makes a release checks
-// its tag against this line.
+// nextVersion is the upcoming release. The release workflow checks its tag against this line.
 const nextVersion = "0.9.0"
 
 // The linker sets these variables (see Makefile). If it has not, the version control information
@@ -30,10 +29,10 @@ func buildInfo() ui.Build {
 	return describeBuild(ui.Build{Version: version, Commit: commit, Date: date}, info)
 }
 
-// pseudoVersion matches the version that Go makes up for a commit without a tag.
+// pseudoVersion matches the version that Go generates for a commit without a tag.
 var pseudoVersion = lazyregexp.New(`[-.]\d{14}-([0-9a-f]{12})(\+dirty)?$`)
 
-// describeBuild completes what the linker has set.
+// describeBuild fills in the fields of b that the linker has not set, from Go's build information.
 func describeBuild(b ui.Build, info *debug.BuildInfo) ui.Build {
 	for _, s := range info.Settings {
 		switch s.Key {

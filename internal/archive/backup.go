@@ -23,30 +23,31 @@ type BackupHeader struct {
 	// ExpiresMillis is when the backup expires. It is 0 for a backup made with --keep, which stays
 	// until somebody deletes it.
 	ExpiresMillis int64
-	Partial       bool // some partition lacks records, or transactions may be split
-	// Interim marks a point that is no real backup, and is always Partial. It has no Ranges, and only
-	// records what had been uploaded. Garbage collection needs a recent point to go by (see
-	// PlanGC), and tiered topics can be restored from it. The next point replaces it.
+	Partial       bool // a partition is missing records, or transactions may be split
+	// Interim marks a backup that only records what had been uploaded so far. It is always Partial
+	// and has no Ranges. Garbage collection needs a recent backup as its reference (see PlanGC),
+	// and tiered topics can be restored from it. The next backup replaces it.
 	Interim bool
-	// Deletion marks the point that keeps a deleted topic. It has the image from just before the
-	// deletion, and the stamp of the deletion itself. Like an interim point it is Partial and has
-	// no Ranges, but it stays until it expires, and takes no other point's place. The flag lies in
-	// the header's padding.
+	// Deletion marks the backup that preserves a deleted topic. It has the image from just before
+	// the deletion, and the stamp of the deletion itself. Like an interim backup it is Partial and
+	// has no Ranges, but it stays until it expires, and replaces no other backup. The flag is
+	// stored in the header's padding.
 	Deletion bool
 
-	// Backup.Encode fills the remaining fields. LastCommit is when the newest of the backup's
-	// archive pointers was committed. That is later than the stamp in Name if leaders had to upload
-	// records for this backup.
+	// Backup.Encode fills the remaining fields. LastCommit is the stamp at which the newest of the
+	// backup's archive pointers was committed. It is later than the stamp in Name if leaders had to
+	// upload records for this backup.
 	LastCommit metadata.Stamp
 	// Topics, Partitions, Lagging and Bytes count the partitions that are backed up or have data in
 	// the store. Topics and Partitions leave out the internal topics.
 	Topics, Partitions, Lagging, Bytes int64
 }
 
-// NeverExpires reports whether the backup never expires, because it was made with --keep.
+// NeverExpires reports whether the backup was made with --keep, and so never expires.
 func (h BackupHeader) NeverExpires() bool { return h.ExpiresMillis == 0 }
 
-// IsRegular reports whether the point is a real backup, for which the leaders were asked to upload.
+// IsRegular reports whether this is a regular backup, for which the leaders were asked to upload,
+// as opposed to an interim backup or that of a deleted topic.
 func (h BackupHeader) IsRegular() bool { return !h.Interim && !h.Deletion }
 
 // randomBits is how much of a backup's name is random. The bits above are its time.
@@ -71,37 +72,37 @@ func CompareBackups(a, b BackupHeader) int {
 		cmp.Compare(a.Name.Random, b.Name.Random))
 }
 
-// Backup is a backup: a restore point.
+// Backup is a snapshot of a cluster, from which it can be restored.
 //
-// It holds no records. It is a snapshot of the metadata, and for each partition a range of offsets
-// and a pointer to the catalog that lists those records. Tiering and all backups share the same
-// pieces, so a record is not uploaded again for each backup, as it would be if a backup were a
-// copy. The point is written last, in one PUT, after all that it names is in the store. So a backup
-// that was interrupted leaves no point.
+// It holds no records. It consists of a snapshot of the metadata and, for each partition, a range
+// of offsets and a pointer to the catalog that lists those records. Tiered storage and all backups
+// share the same data objects, so a record is not uploaded again for each backup. The backup object
+// is written last, in one PUT, after everything that it references is in the store. An interrupted
+// backup therefore leaves no backup object.
 type Backup struct {
 	BackupHeader
 	Image *metadata.Image
-	// Ranges has the partitions that are backed up, in the order of PartitionID.Compare. A topic that
-	// is only tiered, or was being restored, has no entries here. Its archive pointers are in
+	// Ranges has the partitions that are backed up, in the order of PartitionID.Compare. A topic
+	// that is only tiered, or was being restored, has no entries here. Its archive pointers are in
 	// Image.
 	Ranges []BackupRange
-	// Defaults are the values that applied to a topic without settings of its own, by the names of
-	// the topic settings. They include values from the brokers' configuration files, which Image
-	// lacks.
+	// Defaults are the values that applied to a topic without its own settings, keyed by the name
+	// of the topic setting. They include values from the brokers' configuration files, which are
+	// not in Image.
 	Defaults map[string]string
 }
 
-// BackupRange is the range of offsets that a backup has of one partition.
+// BackupRange is the range of offsets of one partition that a backup contains.
 type BackupRange struct {
 	metadata.PartitionID
 	// Start and End are the log start offset and the high watermark at the time of the backup. A
 	// restore brings back the records in [Start, End).
 	Start, End int64
-	// Pointer names the catalog that has these records. It is committed in the metadata log, and at
-	// least as new as the pointer in the backup's Image. Pointer.End equals End, unless the range
-	// is empty: then the pointer may end anywhere, or not exist.
+	// Pointer references the catalog that has these records. It is committed in the metadata log,
+	// and at least as new as the pointer in the backup's Image. Pointer.End equals End, unless the
+	// range is empty, in which case the pointer may end anywhere, or not exist.
 	Pointer metadata.ArchivePointer
-	// Lagging says that the partition's upload did not reach the offset chosen for the backup,
+	// Lagging indicates that the partition's upload did not reach the offset chosen for the backup,
 	// which makes the backup partial. Start and End are then those of Pointer.
 	Lagging bool
 }
@@ -115,8 +116,8 @@ func (p *Backup) RangeOf(id metadata.PartitionID) (BackupRange, bool) {
 	return p.Ranges[i], true
 }
 
-// Pointer returns the archive pointer that this backup has for a partition: the one in Ranges if the
-// partition is backed up, and otherwise the one in the backup's metadata image.
+// Pointer returns the archive pointer that this backup has for a partition: the one in Ranges if
+// the partition is backed up, and otherwise the one in the backup's metadata image.
 func (p *Backup) Pointer(id metadata.PartitionID) metadata.ArchivePointer {
 	if c, ok := p.RangeOf(id); ok {
 		return c.Pointer
@@ -139,8 +140,7 @@ func (p *Backup) Pointers() iter.Seq2[metadata.PartitionID, metadata.ArchivePoin
 	}
 }
 
-// summarize computes the header's counts and LastCommit from the metadata image and the partitions'
-// entries in Ranges.
+// summarize computes the header's counts and LastCommit from the metadata image and from Ranges.
 func (p *Backup) summarize() {
 	p.LastCommit, p.Topics, p.Partitions, p.Lagging, p.Bytes = metadata.Stamp{}, 0, 0, 0, 0
 	for t := range p.Image.Topics() {
@@ -166,8 +166,8 @@ func (p *Backup) summarize() {
 	}
 }
 
-// Encode returns the backup's bytes, to be stored under BackupKey(p.Name). It also sorts p.Cuts,
-// fills the counts in the header, and takes the secrets out of p.
+// Encode returns the backup's bytes, to be stored under BackupKey(p.Name). It also sorts p.Ranges,
+// fills the counts in the header, and removes the secrets from p.
 func (p *Backup) Encode() ([]byte, error) {
 	p.removeSecrets()
 	var image bytes.Buffer
@@ -236,8 +236,8 @@ func DecodeBackupHeader(name metadata.ObjectName, p []byte) (BackupHeader, error
 	return h, d.err // the remaining bytes of the header are padding
 }
 
-// DecodeBackup decodes a backup. It returns a *CorruptionError unless p is the intact backup of this
-// name.
+// DecodeBackup decodes a backup. It returns a *CorruptionError unless p is the intact backup with
+// this name.
 func DecodeBackup(name metadata.ObjectName, p []byte) (*Backup, error) {
 	head, err := DecodeBackupHeader(name, p)
 	if err != nil {

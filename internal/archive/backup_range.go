@@ -7,27 +7,31 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A backup's cut is the offset at which the backup ends in each partition. The cut is consistent if
-// every transaction is either undecided or has all its records below the cut, and if no group's
-// committed offset lies above the cut. The controller gets such a cut without stopping producers.
-// It opens a short window, between two Raft barriers, in which no PrepareTxn and no CompleteTxn
-// takes effect (Undisturbed). In that window each leader picks an offset between its high watermark
-// and its log's end (Position.BackupEnd), first for the internal topics and then for the others. Why
-// that is enough:
+// This file defines how a backup chooses the offset at which it ends in each partition. These end
+// offsets are consistent if every transaction is either undecided or has all its records below
+// them, and if no group's committed offset lies above them.
 //
-//   - A producer asks for a commit only when all its records and offsets are acknowledged. So those
-//     of a decided transaction were below the high watermarks before the window.
+// The controller gets consistent end offsets without stopping producers. It opens a short window,
+// between two Raft barriers, in which no PrepareTxn and no CompleteTxn takes effect
+// (NoTxnEndedBetween). In that window each leader picks an offset between its high watermark and
+// its log end offset (LogPosition.BackupEnd), first for the internal topics and then for the
+// others. That is sufficient for these reasons:
+//
+//   - A producer requests a commit only when all its records and offsets are acknowledged. So the
+//     records of a decided transaction were below the high watermarks before the window.
 //   - A marker is written only after PrepareTxn. So no transaction that is undecided in the
-//     backup's metadata has a marker below the cut.
-//   - A completed transaction had its markers committed before the window. A power cut may have
-//     lost a marker since. The metadata then still has the outcome, and the leader chooses no
-//     offset until it has written the marker again.
-//   - A prepared transaction may lack markers. Its producer cannot begin the next one before
-//     CompleteTxn, so the open transaction with that producer id is the prepared one
-//     (Backup.ShouldCommit).
-//   - An offset or a share group's state in an internal topic refers to records that were committed
-//     before it was written, and so before the other topics were cut.
-//   - If a partition's leader epoch is unchanged after the window, it has had no other leader.
+//     backup's metadata has a marker below the end offsets.
+//   - A completed transaction had its markers committed before the window. A marker may have been
+//     lost in a power loss since then. In that case the metadata still has the outcome, and the
+//     leader chooses no offset until it has rewritten the marker.
+//   - A prepared transaction may be missing some markers. Its producer cannot begin the next
+//     transaction before CompleteTxn, so the open transaction with that producer id is the prepared
+//     one (Backup.ShouldCommit).
+//   - A committed offset or a share group's state in an internal topic refers to records that were
+//     committed before it was written, and so before the end offsets of the other topics were
+//     chosen.
+//   - If a partition's leader epoch is unchanged after the window, the partition has had no other
+//     leader.
 //
 // The guarantee does not cover transactions in mirrored partitions, which another cluster decides.
 
@@ -35,18 +39,18 @@ import (
 // offset.
 type LogPosition struct {
 	HighWatermark, End int64
-	// HighWatermarkMayLag says that this leader is new, and an earlier leader may have had a higher high
-	// watermark.
+	// HighWatermarkMayLag indicates that this leader is new, and that a previous leader may have
+	// had a higher high watermark.
 	HighWatermarkMayLag bool
-	// HasTxnOutcome says that the metadata still keeps the outcome of a completed transaction for this
-	// partition. The transaction's marker may have been lost and written again, and may then still
-	// be above the high watermark.
+	// HasTxnOutcome indicates that the metadata still holds the outcome of a completed transaction
+	// for this partition. The transaction's marker may have been lost and rewritten, in which case
+	// it may still be above the high watermark.
 	HasTxnOutcome bool
 }
 
 // BackupEnd returns the offset at which the backup ends in this partition. It prefers the high
-// watermark, because the upload must wait until all records below the cut are replicated, and the
-// last records of the log may not be while replicas are missing.
+// watermark, because the upload must wait until all records below that offset are replicated, and
+// the tail of the log may stay unreplicated while replicas are down.
 func (p LogPosition) BackupEnd() int64 {
 	if p.HighWatermarkMayLag || p.HasTxnOutcome {
 		return p.End
@@ -68,8 +72,8 @@ type UploadTarget struct {
 	End   int64
 }
 
-// UploadReport is what a leader tells the controller about one partition, after it has uploaded the
-// partition up to a backup's end offset.
+// UploadReport is the result that a leader sends to the controller for one partition, after it has
+// uploaded the partition up to a backup's end offset.
 type UploadReport struct {
 	UploadTarget
 	Start   int64 // the log start offset when the backup's end offset was chosen
@@ -77,10 +81,10 @@ type UploadReport struct {
 	Failure string // why the leader could not choose an offset or upload up to it
 }
 
-// ToRange turns a leader's report into the partition's entry in a backup. im is the metadata image
-// taken right after all leaders chose their offsets. If the entry is Lagging, reason says why. For
-// a partition whose leader has not reported, use a UploadReport with only the partition's id and a
-// Failure.
+// ToRange converts a leader's report into the partition's entry in a backup. im is the metadata
+// image taken right after all leaders chose their offsets. If the entry is Lagging, reason explains
+// why. For a partition whose leader has not reported, use an UploadReport with only the partition's
+// id and a Failure.
 func (r UploadReport) ToRange(im *metadata.Image) (c BackupRange, reason string) {
 	p := metadata.ArchivesOf(im).Pointer(r.Topic, r.Partition)
 	if r.Pointer.Committed.Compare(p.Committed) > 0 {

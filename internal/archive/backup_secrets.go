@@ -10,15 +10,16 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// A backup holds no secret setting, and no setting of a mirror. Backup.Encode leaves them out, so no
-// writer of backups can forget it. They are not sealed instead, and not kept in an encrypted store
-// either: a restore brings back neither mirrors nor the settings of single brokers, so they would
-// be stored for no use, and would outlast their change by the retention of the backups.
+// A backup contains no secret setting, and no setting of a mirror. Backup.Encode removes them, so
+// that no code that writes backups can forget to. They are not encrypted instead, and are omitted
+// even from an encrypted store: a restore brings back neither mirrors nor per-broker settings, so
+// they would never be used, and an old secret would stay in the store until the backups expire.
 //
-// The names of the settings stay, so that a restore can say what it lacks. They are keys of
-// Backup.Defaults, where every release reads only the names that it knows.
+// The names of the settings are kept, so that a restore can report which are missing. They are
+// stored as keys of Backup.Defaults, of which every release reads only the names that it knows.
 
-// omittedSecretPrefix begins such a key. It begins with a blank, so it is no setting's name.
+// omittedSecretPrefix is the prefix of such a key. It begins with a space, so it cannot be the name
+// of a setting.
 const omittedSecretPrefix = " left out "
 
 // removeSecrets replaces the backup's image by one without secrets.
@@ -43,8 +44,8 @@ func (p *Backup) removeSecrets() {
 	p.Image, p.Defaults = im, defaults
 }
 
-// OmittedSecrets lists the settings that the backup lacks because they are secret, each as "NAME of
-// broker ID". The id of the settings for all brokers is "default".
+// OmittedSecrets lists the settings that were omitted from the backup because they are secret, each
+// as "NAME of broker ID". The id of the cluster-wide settings is "default".
 func (p *Backup) OmittedSecrets() (settings []string) {
 	for _, key := range slices.Sorted(maps.Keys(p.Defaults)) {
 		if setting, ok := strings.CutPrefix(key, omittedSecretPrefix); ok {

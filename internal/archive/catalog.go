@@ -12,37 +12,39 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Catalog lists the pieces that hold a partition's archived records, with the leader epochs and the
-// producer state that an empty replica needs to continue the log at End.
+// Catalog lists the data objects that hold a partition's archived records. It also has the leader
+// epochs and the producer state that an empty replica needs to continue the log at End.
 //
-// Each upload writes a whole new catalog under a new name, and the cluster's metadata keeps only a
-// pointer to the current one. So the metadata does not grow with the archive, and a backup can go
-// on naming an older catalog. Do not modify a decoded catalog: readers share it.
+// Each upload writes a complete new catalog under a new name, and the cluster's metadata keeps only
+// a pointer to the current one. The metadata therefore does not grow with the archive, and a backup
+// can keep referencing an older catalog. Do not modify a decoded catalog: readers share it.
 //
-// Invariants, checked when it is encoded and decoded:
+// These invariants are checked during encoding and decoding:
 //
-//  1. Pieces are in order, are not empty and do not overlap.
-//  2. Each piece ends above Start, and at or below End. Start may lie inside the first.
-//  3. Epochs rise, and their starts do not fall.
+//  1. Data objects are sorted, are not empty and do not overlap.
+//  2. Each data object ends above Start, and at or below End. Start may lie inside the first one.
+//  3. Leader epochs increase, and their start offsets do not decrease.
 type Catalog struct {
 	Start, End  int64
 	DataObjects []DataObject
-	// Epochs is the leader epoch history below End. It has the epoch of offset End-1 even if the
-	// catalog has no pieces.
+	// Epochs is the leader epoch history below End. It includes the epoch of offset End-1 even if
+	// the catalog has no data objects.
 	Epochs []files.EpochStart
 	// Producers is the producer state at End, from producer.EncodeSnapshot.
 	Producers []byte
-	// StableOffset is the first offset of the oldest transaction that is open at End, or End.
+	// StableOffset is the first offset of the oldest transaction that is open at End, or End if
+	// there is none.
 	StableOffset int64
 }
 
-// Find returns the index of the first piece that ends above offset, or len(Pieces).
+// Find returns the index of the first data object that ends above offset, or len(DataObjects).
 func (c *Catalog) Find(offset int64) int {
 	return sort.Search(len(c.DataObjects), func(i int) bool { return c.DataObjects[i].End > offset })
 }
 
-// FindTime returns the index of the first piece that ends above the offset from and has a timestamp
-// of at least millis, or len(Pieces). That timestamp may belong to a record below that offset.
+// FindTime returns the index of the first data object that ends above the offset from and has a
+// timestamp of at least millis, or len(DataObjects). That timestamp may belong to a record below
+// from.
 func (c *Catalog) FindTime(from, millis int64) int {
 	i := c.Find(from)
 	for i < len(c.DataObjects) && c.DataObjects[i].MaxMillis < millis {
@@ -51,9 +53,9 @@ func (c *Catalog) FindTime(from, millis int64) int {
 	return i
 }
 
-// WithAbortsIn yields the archived objects (pieces) whose indexes may list an aborted transaction with
-// records in [from, end). A transaction that is still open at c.End is in no piece's index. So if
-// end is above c.Stable, the caller must ask the local log too.
+// WithAbortsIn yields the data objects whose indexes may list an aborted transaction with records
+// in [from, end). A transaction that is still open at c.End is in no index, so if end is above
+// c.StableOffset, the caller must also consult the local log.
 func (c *Catalog) WithAbortsIn(from, end int64) iter.Seq[DataObject] {
 	return func(yield func(DataObject) bool) {
 		for _, p := range c.DataObjects[c.Find(from):] {
@@ -74,7 +76,7 @@ func (c *Catalog) SetProducers(ps *producer.State) {
 }
 
 // Encode returns the catalog's bytes, and the pointer to commit to the metadata once they are
-// stored. It refuses a catalog that breaks an invariant, because DecodeCatalog would reject it.
+// stored. It fails if the catalog violates an invariant, because DecodeCatalog would reject it.
 func (c *Catalog) Encode(id metadata.PartitionID, name metadata.ObjectName) ([]byte, metadata.ArchivePointer, error) {
 	if reason := c.brokenInvariant(); reason != "" {
 		return nil, metadata.ArchivePointer{}, fmt.Errorf("cannot write catalog %s: %s", CatalogKey(id, name), reason)
@@ -113,8 +115,8 @@ func (c *Catalog) Pointer(name metadata.ObjectName, objectBytes int64) metadata.
 	return p
 }
 
-// DecodeCatalog returns a *CorruptionError unless p is the catalog of this name. The result does not
-// refer to p.
+// DecodeCatalog decodes p. It returns a *CorruptionError unless p is the intact catalog with this
+// name. The result does not reference p.
 func DecodeCatalog(id metadata.PartitionID, name metadata.ObjectName, p []byte) (*Catalog, error) {
 	d := openFrame(magicCatalog, CatalogKey(id, name), p)
 	c := &Catalog{Start: d.int(), End: d.int(), StableOffset: d.int()}
@@ -169,9 +171,10 @@ func (c *Catalog) brokenInvariant() string {
 }
 
 // Next returns the catalog that replaces c after an upload. c is the zero Catalog if the
-// partition's archive starts over. The result covers the offsets [start, end): it has the pieces of
-// c and the uploaded ones, without those below start. epochs is the log's leader epoch history.
-// Producers and StableOffset are copied from c, so the caller must replace them if the end has moved.
+// partition's archive is reset. The result covers the offsets [start, end): it has the data objects
+// of c and the uploaded ones, except those below start. epochs is the log's leader epoch history.
+// Producers and StableOffset are copied from c, so the caller must replace them if the end offset
+// has changed.
 func (c *Catalog) Next(start, end int64, uploaded []DataObject, epochs []files.EpochStart) *Catalog {
 	next := &Catalog{Start: start, End: end, Producers: c.Producers, StableOffset: c.StableOffset}
 	next.DataObjects = slices.Concat(c.DataObjects, uploaded)

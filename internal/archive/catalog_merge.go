@@ -2,19 +2,19 @@ package archive
 
 import "slices"
 
-// MergeCount is how many small pieces (objects of batches) are merged into one. Without merging,
-// frequent backups of a slow partition would fill its catalog with tiny pieces, and a reader would
-// need a request for each.
+// MergeCount is how many small data objects are merged into one. Without merging, frequent backups
+// of a low-traffic partition would fill its catalog with tiny objects, and a reader would need a
+// request for each.
 const MergeCount = 16
 
-// FindMergeable finds MergeCount consecutive small pieces that should be uploaded again as one piece,
-// and returns the index of the first.
+// FindMergeable finds MergeCount consecutive small data objects that should be uploaded again as
+// one, and returns the index of the first.
 //
-// The merged piece is read from the disk and not from the store, so the pieces must lie within one
-// of the given segments, which must be local and uncompacted. A piece is small if it has less than
-// dataObjectBytes/MergeCount. The pieces must all have been merged equally often. Otherwise one growing
-// piece would be uploaded again with every few new ones; this way a record is uploaded only a
-// logarithmic number of times.
+// The merged object is read from the disk and not from the store, so the objects must lie within
+// one of the given segments, which must be local and uncompacted. An object is small if it has less
+// than dataObjectBytes/MergeCount. All the objects must have been merged equally often. Otherwise
+// one growing object would be uploaded again with every few new ones; this way a record is uploaded
+// only a logarithmic number of times.
 func (c *Catalog) FindMergeable(segments []SegmentSpan, dataObjectBytes int64) (first int, ok bool) {
 	for _, s := range segments {
 		first = c.Find(s.Start)
@@ -32,8 +32,8 @@ func (c *Catalog) FindMergeable(segments []SegmentSpan, dataObjectBytes int64) (
 	return 0, false
 }
 
-// Merge replaces the MergeCount pieces from index first on by merged. It changes nothing and
-// returns false unless merged has exactly their offsets and their total size, and its aborted
+// Merge replaces MergeCount data objects, starting at index first, with merged. It changes nothing
+// and returns false unless merged has exactly their offsets and their total size, and its aborted
 // transactions reach back as far as theirs; see DataObjectBuilder.Replay.
 func (c *Catalog) Merge(first int, merged DataObject) bool {
 	parts := c.DataObjects[first : first+MergeCount]

@@ -12,37 +12,40 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// A piece is an object with batches of one partition, byte for byte as in a segment file, followed
-// by one frame with their index. It covers a range of offsets and not a segment, because replicas
-// roll their segments at different offsets, and a backup cannot wait for a roll. A piece never
-// changes. The index divides the batches into blocks with a checksum each, so a reader can load and
-// verify a part of a piece with one range request. A batch's own checksum would not be enough: it
-// leaves out the batch's offset and leader epoch.
+// A data object holds batches of one partition, byte for byte as in a segment file, followed by one
+// frame with their index. It covers a range of offsets rather than a segment, because replicas roll
+// their segments at different offsets, and a backup cannot wait for a roll. A data object never
+// changes.
+//
+// The index divides the batches into blocks with a checksum each, so a reader can load and verify
+// part of an object with one range request. A batch's own checksum would not be enough, because it
+// does not cover the batch's offset and leader epoch.
 
 // BlockBytes is the largest size of a block, unless the block consists of one larger batch.
 const BlockBytes = 1 << 20
 
-// DataObject is a catalog's entry for one object of batches. A piece is never empty.
+// DataObject is a catalog's entry for one object with record batches. A data object is never empty.
 type DataObject struct {
 	Name metadata.ObjectName
 	// Start is the first batch's base offset, and End the offset after the last batch. Compaction
-	// may have left gaps in the offsets, also between pieces.
+	// may have left gaps in the offsets, also between data objects.
 	Start, End int64
 	// The object has Bytes bytes of batches, followed by IndexBytes bytes of index.
 	Bytes, IndexBytes int64
 	MaxMillis         int64 // the largest timestamp; -1 if no batch has one
 	UploadedMillis    int64
 	// AbortedFrom is the lowest first offset of the transactions whose abort marker is in this
-	// piece, or -1 if there are none. That offset may lie in an earlier piece.
+	// object, or -1 if there are none. That offset may lie in an earlier object.
 	AbortedFrom int64
-	Merges      int32 // how often these batches were merged and uploaded again; -1: see Placeholder
+	Merges      int32 // how often these batches were merged and uploaded again; -1 for a Placeholder
 }
 
 // ObjectBytes is the size of the object.
 func (p DataObject) ObjectBytes() int64 { return p.Bytes + p.IndexBytes }
 
-// AgeMillis returns the time from which retention counts the piece's age. That is its largest
-// timestamp, or the time of its upload if it has no timestamp or a later one.
+// AgeMillis returns the time from which retention counts the object's age. That is its largest
+// timestamp, or the upload time if the object has no timestamp or one that is later than the
+// upload.
 func (p DataObject) AgeMillis() int64 {
 	if p.MaxMillis < 0 || p.MaxMillis > p.UploadedMillis {
 		return p.UploadedMillis
@@ -50,16 +53,16 @@ func (p DataObject) AgeMillis() int64 {
 	return p.MaxMillis
 }
 
-// Block is a run of whole batches in a piece.
+// Block is a run of whole batches in a data object.
 type Block struct {
 	Start, End      int64 // the first offset, and the offset after the last batch
-	Position, Bytes int64 // the block's position and size in the piece's object
+	Position, Bytes int64 // the block's position and size in the data object
 	MaxMillis       int64
 	CRC             uint32 // CRC-32C of the block's bytes
 }
 
-// Check returns a *CorruptionError unless p has the block's size and checksum. key is the object key of
-// the block's piece, for the error message.
+// Check returns a *CorruptionError unless p has the block's size and checksum. key is the key of
+// the block's data object, for the error message.
 func (b Block) Check(key string, p []byte) error {
 	if sum := addChecksum(0, p); int64(len(p)) != b.Bytes || sum != b.CRC {
 		return corruptionErrorf(key, "the block at byte %d (offsets %d to %d) is corrupt: %d bytes with checksum %08x, "+
@@ -68,11 +71,11 @@ func (b Block) Check(key string, p []byte) error {
 	return nil
 }
 
-// Index is the table of contents that follows a piece's batches. Do not modify a decoded index:
-// readers share it.
+// Index is the table of contents that follows a data object's batches. Do not modify a decoded
+// index: readers share it.
 type Index struct {
 	Blocks  []Block
-	Aborted []files.AbortedTxn // the transactions aborted in this piece, in the order of their markers
+	Aborted []files.AbortedTxn // the transactions aborted in this object, in marker order
 }
 
 // Find returns the position in Blocks of the first block that ends above offset, or len(Blocks).
@@ -80,15 +83,16 @@ func (x *Index) Find(offset int64) int {
 	return sort.Search(len(x.Blocks), func(i int) bool { return x.Blocks[i].End > offset })
 }
 
-// DataObjectBuilder computes a piece's index from its batches. It keeps no batch: the caller writes them
-// to the object, back to back, and then the index. The zero DataObjectBuilder is ready.
+// DataObjectBuilder computes a data object's index from its batches. It does not retain the
+// batches: the caller writes them to the object, back to back, followed by the index. The zero
+// value is ready to use.
 type DataObjectBuilder struct {
 	BlockBytes int64 // the size limit of a block; 0 means the constant BlockBytes
 	blocks     []Block
 	aborted    []files.AbortedTxn // see Replay
 }
 
-// Add takes the next batch. It verifies the batch's checksum, so that damage on a disk does not
+// Add adds the next batch. It verifies the batch's checksum, so that corruption on a disk does not
 // reach the archive.
 func (w *DataObjectBuilder) Add(b batch.Batch) error {
 	if err := b.Check(); err != nil {
@@ -107,9 +111,10 @@ func (w *DataObjectBuilder) Add(b batch.Batch) error {
 	return nil
 }
 
-// Replay applies a batch to the archive's producer state, and notes a transaction that it aborts.
-// The log's own index may lack that transaction: compaction may have removed its records there
-// after they were archived, and an index that is rebuilt or copied then has nothing to name.
+// Replay applies a batch to the archive's producer state, and records the transaction that the
+// batch aborts, if any. That transaction may be missing from the log's own transaction index:
+// compaction may have removed its records from the log after they were archived, and an index that
+// is then rebuilt or replicated has no entry for it.
 func (w *DataObjectBuilder) Replay(ps *producer.State, b batch.Batch, nowMillis int64) {
 	if m, ok := producer.ParseMarker(b); ok {
 		if e, aborts := ps.AbortedTxnEntry(m); aborts {
@@ -128,13 +133,13 @@ func (w *DataObjectBuilder) Bytes() int64 {
 	return last.Position + last.Bytes
 }
 
-// Finish returns the piece's catalog entry and the bytes of its index. At least one batch must have
-// been added. aborted and what Replay has noted become Index.Aborted. The caller fills
-// UploadedMillis and Merges.
+// Finish returns the data object's catalog entry and the bytes of its index. At least one batch
+// must have been added. aborted and the transactions that Replay has recorded become Index.Aborted.
+// The caller sets UploadedMillis and Merges.
 func (w *DataObjectBuilder) Finish(
 	id metadata.PartitionID, name metadata.ObjectName, aborted []files.AbortedTxn,
 ) (DataObject, []byte) {
-	if len(w.aborted) > 0 { // of two entries for one marker, the one that reaches back further stays
+	if len(w.aborted) > 0 { // of two entries for one marker, keep the one that starts earlier
 		aborted = slices.Concat(aborted, w.aborted)
 		slices.SortFunc(aborted, func(a, b files.AbortedTxn) int {
 			return cmp.Or(cmp.Compare(a.Last, b.Last), cmp.Compare(a.First, b.First))
@@ -172,8 +177,8 @@ func (x *Index) fillCatalogEntry(p DataObject) DataObject {
 	return p
 }
 
-// DecodeIndex decodes p, the index that follows a piece's batches. It returns a *CorruptionError unless
-// the index is intact and agrees with the catalog's entry for the piece.
+// DecodeIndex decodes p, the index that follows a data object's batches. It returns a
+// *CorruptionError unless the index is intact and matches the object's catalog entry.
 func DecodeIndex(id metadata.PartitionID, obj DataObject, p []byte) (*Index, error) {
 	x, d := decodeIndex(id, obj, p)
 	if len(x.Blocks) == 0 || x.fillCatalogEntry(obj) != obj {

@@ -10,8 +10,9 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// An earlier piece has a transaction's record, which compaction has since removed from the log. The
-// piece with the marker aborts it, whatever the log's index says, and no merge forgets that.
+// An earlier data object has a transaction's record, which compaction has since removed from the
+// log. The data object with the marker lists the transaction as aborted, regardless of the log's
+// index, and no merge drops that entry.
 func TestDataObjectIndexListsAbortOfCompactedTransaction(t *testing.T) {
 	o := batch.BuilderOptions{HasProducer: true, ProducerID: 5, Transactional: true, BaseOffset: 15}
 	records := batch.NewBuilder(o)

@@ -2,14 +2,14 @@ package archive
 
 import "fmt"
 
-// NotFoundError means that a request names something that does not exist: a backup, a topic in a
-// backup, or a restore. Reason is the whole message.
+// NotFoundError means that a request refers to something that does not exist: a backup, a topic in
+// a backup, or a restore. Reason is the whole message.
 type NotFoundError struct{ Reason string }
 
 func (e *NotFoundError) Error() string { return e.Reason }
 
-// RejectedError refuses a well-formed request because of the state of the cluster or its store.
-// Reason is the whole message, and says what to do.
+// RejectedError means that a well-formed request was rejected because of the state of the cluster
+// or its store. Reason is the whole message, and includes what to do.
 type RejectedError struct{ Reason string }
 
 func (e *RejectedError) Error() string { return e.Reason }
@@ -20,8 +20,8 @@ func NotFoundf(format string, args ...any) error { return &NotFoundError{fmt.Spr
 // Rejectedf returns a *RejectedError.
 func Rejectedf(format string, args ...any) error { return &RejectedError{fmt.Sprintf(format, args...)} }
 
-// TimeoutError means that the store or the metadata log did not answer a request in time. The request
-// may still take effect.
+// TimeoutError means that the store or the metadata log did not respond in time. The request may
+// still take effect.
 type TimeoutError struct{ Reason string }
 
 func (e *TimeoutError) Error() string {

@@ -29,7 +29,7 @@ type samples struct {
 	catalog *Catalog
 	backup  *Backup
 	owner   Owner
-	objects map[string][]byte // by kind; of the piece only its index
+	objects map[string][]byte // by kind; for the data object, only its index
 }
 
 // sampleBatch has the size of a header.
@@ -218,12 +218,12 @@ func TestInvalidCatalogIsNotEncoded(t *testing.T) {
 	}
 }
 
-// withValidChecksum gives the changed bytes of one frame the right length and checksum.
+// withValidChecksum corrects the length and the checksum of a modified frame.
 func withValidChecksum(frame []byte) []byte {
 	return (&encoder{bytes.Clone(frame[:len(frame)-frameTail])}).finish()
 }
 
-// A changed, shortened, misplaced or newer object is refused and named.
+// A modified, truncated, misplaced or newer object is rejected with an error that contains its key.
 func TestCorruptObjectIsRejectedWithItsKey(t *testing.T) {
 	s := newSamples(t)
 	rejected := func(kind, what string, p []byte, words string) {

@@ -18,40 +18,45 @@ import (
 //	+-------+---------+-----+------+-----------------+-----------------------+
 //
 // Because a frame repeats its object's key, a reader detects an object that was copied to another
-// key. The length at the end lets a tool find a piece's index without the catalog.
+// key. The trailing length lets a tool find a data object's index without the catalog.
 //
-// Integers of a fixed size are big-endian. Numbers in a body are zigzag varints, and times are
-// milliseconds since 1970. A text or a list begins with its length. An id has 16 bytes. A stamp is
-// a generation and a Raft index, and an object's name is a stamp and 8 random bytes. The bodies:
+// Fixed-size integers are big-endian. Numbers in a body are zigzag varints, and times are
+// milliseconds since 1970. A string or a list begins with its length. An id has 16 bytes. A stamp
+// is a generation and a Raft index, and an object's name is a stamp and 8 random bytes. The bodies
+// are:
 //
 //   - KRSTOWNR, the object "owner": the cluster's id and the generation.
-//   - KRSTLIVE, the object "alive": the same two fields, and the time of writing.
+//   - KRSTLIVE, the heartbeat object "alive": the same two fields, and the time of writing.
 //   - KRSTORGN, an origin: the name and the time of the last backup that the generation continues;
-//     the time up to which a take-over with --exact restored records, or 0; and a list of the
-//     partitions that continue an earlier generation's catalog, as cuts with only the partition and
-//     the pointer. The Raft index 2^63-1 in the name stands for all that its generation wrote.
-//   - KRSTPIEC, the index of a piece: a list of its blocks, and a list of the transactions whose
-//     abort marker is in the piece. The blocks lie one after another from the piece's first byte.
-//   - KRSTCATL, a catalog: the start, end and last stable offset, a list of pieces, a list of
+//     the time up to which a takeover with --exact restored records, or 0; and a list of the
+//     partitions that continue an earlier generation's catalog, as backup ranges with only the
+//     partition and the pointer. The Raft index 2^63-1 in the name represents everything that its
+//     generation wrote.
+//   - KRSTPIEC, the index of a data object: a list of its blocks, and a list of the transactions
+//     whose abort marker is in the object. The blocks are contiguous from the object's first byte.
+//   - KRSTCATL, a catalog: the start, end and last stable offset, a list of data objects, a list of
 //     leader epochs with their first offsets, and a producer snapshot.
-//   - KRSTPNTH, the first 256 bytes of a point: the cluster's id; the backup's time; its expiry, or
-//     0 for never; the numbers of topics, partitions, lagging partitions and bytes; 1 if it is
-//     partial; 1 if it is interim; the stamp of its newest pointer; and zeros.
-//   - KRSTPNTB, the rest of a point: a list of cuts, a list of the defaults of topic settings as
-//     names and values, and a snapshot of the metadata.
+//   - KRSTPNTH, the first 256 bytes of a backup: the cluster's id; the backup's time; its expiry,
+//     or 0 for never; the numbers of topics, partitions, lagging partitions and bytes; 1 if it is
+//     partial; 1 if it is interim; the stamp of its newest pointer; 1 if it preserves a deleted
+//     topic; and zeros.
+//   - KRSTPNTB, the rest of a backup: a list of backup ranges, a list of the default topic settings
+//     as names and values, and a snapshot of the metadata.
 //
-// The entries of those lists:
+// The entries of those lists are:
 //
 //   - A block: first offset, number of offsets, size, largest timestamp, CRC-32C.
 //   - An aborted transaction: producer id, first offset, distance from there to the abort marker.
-//   - A piece: name, first offset*, number of offsets, size of the batches, size of the index,
-//     largest timestamp*, time of upload*, lowest first offset of its aborted transactions or -1,
-//     number of merges. A field with a star is the difference from the previous piece's end offset,
-//     timestamp or time of upload. An entry with -1 merges names no object; see Placeholder.
-//   - A cut: topic id, partition, start offset, end offset, 1 if it lags, and a pointer.
+//   - A data object: name, first offset*, number of offsets, size of the batches, size of the
+//     index, largest timestamp*, time of upload*, lowest first offset of its aborted transactions
+//     or -1, number of merges. A field with a star is the difference from the previous entry's end
+//     offset, timestamp or time of upload. An entry with -1 merges references no object; see
+//     Placeholder.
+//   - A backup range: topic id, partition, start offset, end offset, 1 if it is lagging, and a
+//     pointer.
 //   - A pointer: the catalog's name and size; the start offset, end offset, last leader epoch,
-//     size, and oldest and newest time of the uploaded records; the size of the first piece; the
-//     stamp at which the pointer was committed.
+//     size, and oldest and newest time of the uploaded records; the size of the first data object;
+//     the stamp at which the pointer was committed.
 const (
 	formatVersion = 1
 	frameHead     = 8 + 2
@@ -66,7 +71,8 @@ const (
 	magicOrigin       = "KRSTORGN"
 )
 
-// CorruptionError means that an object is not what was written, or that a newer release wrote it.
+// CorruptionError means that an object differs from what was written, or that a newer release wrote
+// it.
 type CorruptionError struct{ Key, Reason string }
 
 func (e *CorruptionError) Error() string {
@@ -176,8 +182,8 @@ func (d *decoder) int() int64 {
 	return v
 }
 
-// count reads the length of a list whose entries take at least entryBytes each. It refuses a length
-// that the remaining bytes cannot hold, so a damaged length cannot cause a huge allocation.
+// count reads the length of a list whose entries take at least entryBytes each. It rejects a length
+// that the remaining bytes cannot hold, so a corrupt length cannot cause a huge allocation.
 func (d *decoder) count(entryBytes int) int {
 	n := d.int()
 	if n < 0 || n > int64(len(d.p)/entryBytes) {

@@ -8,42 +8,43 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// The sweep is the garbage collection of the object store, and the only code that deletes pieces
-// and catalogs. Reading the catalogs of all backups (points) would take too long. So the sweep goes
-// by one point of each generation, called its horizon: the oldest point that has not expired and
-// was not made with --keep. Every later pointer of that generation lists only
+// Garbage collection is the only code that deletes data objects and catalogs. Reading the catalogs
+// of all backups would take too long, so it relies on one backup per generation, called the
+// horizon: the oldest backup that has not expired and was not made with --keep. Every later pointer
+// of that generation lists only
 //
 //   - objects that the horizon's pointer for that partition lists, and
 //   - objects of that generation whose stamp is at least that pointer's Committed,
 //
-// because the name of each uploaded object has the stamp of a metadata image that already holds the
-// pointer which the upload replaces. So keeping these two sets of objects protects the later
-// points, the cluster itself, and the uploads and backups that are under way. Any other object can
-// never be needed again, which makes its DELETE harmless however late the store carries it out.
+// because the name of each uploaded object has the stamp of a metadata image that already contains
+// the pointer that the upload replaces. Keeping these two sets of objects therefore protects the
+// later backups, the cluster itself, and the uploads and backups in progress. Any other object can
+// never be needed again, so its DELETE is harmless, however late the store executes it.
 //
-// A cluster adopts pointers from another generation only before it writes the first point of its
-// own generation. So any point can be deleted at any time: the next one becomes the horizon.
+// A cluster adopts pointers from another generation only before it writes the first backup of its
+// own generation. So any backup can be deleted at any time: the next one becomes the horizon.
 
-// GCPlan says which backups a garbage collection deletes, and which backups it must read to
-// learn which objects are still needed.
+// GCPlan lists the backups that a garbage collection deletes, and those that it must read to learn
+// which objects are still needed.
 type GCPlan struct {
 	// Expired are the backups to delete. They must be gone from the store before any other object
 	// is deleted.
 	Expired []metadata.ObjectName
 	// Horizons and Roots are the backups whose objects must be kept. Pass Horizons to
-	// LiveSet.AddHorizon, which also protects all later uploads, and Roots to LiveSet.AddRoot. If one of
-	// these backups cannot be read, no archived object may be deleted.
+	// LiveSet.AddHorizon, which also protects all later uploads, and Roots to LiveSet.AddRoot. If
+	// one of these backups cannot be read, no archived object may be deleted.
 	Horizons, Roots []metadata.ObjectName
 }
 
-// maxDeletionRoots bounds the points of deleted topics whose catalogs a sweep reads one by one.
+// maxDeletionRoots limits how many backups of deleted topics become roots, whose catalogs garbage
+// collection reads one by one.
 const maxDeletionRoots = 16
 
 // PlanGC plans a garbage collection from the headers of all backups in a store. im is the
 // controller's metadata image. It must show that the cluster owns the store, and must not be older
 // than the list of backups. PlanGC fails if another cluster has written a backup in this
 // generation, if a backup is newer than im, or if the generation has no backup that can be its
-// horizon; see NeedsInterim. The newest complete backup does not expire, nor do those in spared.
+// horizon; see NeedsInterim. The newest complete backup does not expire, nor do those in protected.
 func PlanGC(im *metadata.Image, backups []BackupHeader, nowMillis int64, protected map[metadata.ObjectName]bool,
 ) (GCPlan, error) {
 	backups = slices.SortedFunc(slices.Values(backups), CompareBackups)
@@ -56,10 +57,12 @@ func PlanGC(im *metadata.Image, backups []BackupHeader, nowMillis int64, protect
 	complete, _ := ChooseBackup(backups, 0, false)
 	expires := plausibleExpiries(backups, nowMillis)
 	for i, h := range backups {
-		// Many backups may be spared, so the oldest of them becomes a horizon, and not each a root.
+		// Many backups may be protected, so the oldest of them becomes a horizon, instead of each
+		// becoming a root.
 		stale := !h.NeverExpires() && expires[i] <= nowMillis && (h == complete || !protected[h.Name])
-		// A generation's first point says which pieces of the earlier generations it has adopted. If
-		// a catalog and the Origin are lost, nothing else tells those from the abandoned ones.
+		// A generation's first backup shows which data objects of earlier generations it has
+		// adopted. If a catalog and the Origin are both lost, nothing else distinguishes those from
+		// abandoned objects.
 		adopts := i > 0 && backups[i-1].Name.Generation != h.Name.Generation
 		switch {
 		case adopts && !stale && h.replacedBy(backups[i+1:]):
@@ -69,13 +72,14 @@ func PlanGC(im *metadata.Image, backups []BackupHeader, nowMillis int64, protect
 		case h.NeverExpires() || stale:
 			plan.Roots = append(plan.Roots, h.Name)
 		case h.Deletion && h.Name.Generation == current && horizon.Name.Generation != current && len(plan.Roots) < maxDeletionRoots:
-			// As a horizon, it would keep all that the other topics upload until it expires.
+			// As a horizon, this backup would retain everything that the other topics upload until
+			// it expires.
 			plan.Roots = append(plan.Roots, h.Name)
 		case h.Name.Generation != horizon.Name.Generation:
 			horizon, plan.Horizons = h, append(plan.Horizons, h.Name)
 		case h.Name.Compare(horizon.LastCommit) < 0:
-			// A deposed controller may have written this backup. It may name older catalogs than the horizon
-			// does, which is the oldest backup that has not expired.
+			// A deposed controller may have written this backup. It may reference older catalogs
+			// than the horizon does, which is the oldest backup that has not expired.
 			plan.Roots = append(plan.Roots, h.Name)
 		}
 	}
@@ -87,14 +91,15 @@ func PlanGC(im *metadata.Image, backups []BackupHeader, nowMillis int64, protect
 	return plan, nil
 }
 
-// plausibleExpiries returns when each of the sorted points expires. Their order does not depend on
-// clocks, so it shows wrong dates. A point that a slow clock has dated stays as long as the one before
-// it. One from the future goes with the next: as a horizon, it would keep all garbage until its time.
+// plausibleExpiries returns when each of the sorted backups expires. Their order does not depend on
+// clocks, so it reveals wrong dates. A backup that was dated by a slow clock stays as long as its
+// predecessor. A backup dated in the future expires with its successor, because as a horizon it
+// would retain all garbage until that date.
 func plausibleExpiries(backups []BackupHeader, nowMillis int64) []int64 {
 	const slackMillis = 60_000
 	expires := make([]int64, len(backups))
-	var last BackupHeader // with a credible date
-	var ahead []int       // the points from the future since then
+	var last BackupHeader // the last backup with a plausible date
+	var ahead []int       // the backups since last that are dated in the future
 	for i, h := range backups {
 		expires[i] = h.ExpiresMillis
 		switch {
@@ -105,7 +110,7 @@ func plausibleExpiries(backups []BackupHeader, nowMillis int64) []int64 {
 			expires[i] = max(expires[i], last.ExpiresMillis)
 		default:
 			for _, j := range ahead {
-				if backups[j].TimeMillis-nowMillis > nowMillis-h.ExpiresMillis { // or else h is further off
+				if backups[j].TimeMillis-nowMillis > nowMillis-h.ExpiresMillis { // otherwise h's date is the less plausible one
 					expires[j] = min(expires[j], h.ExpiresMillis)
 				}
 			}
@@ -129,18 +134,18 @@ func checkBackups(im *metadata.Image, backups []BackupHeader) error {
 	return nil
 }
 
-// replacedBy reports whether h is an interim point that one of the later points makes unnecessary.
-// The last interim point of a generation is never replaced, and expires like a backup: it may have
-// topics that the next generation lacks.
+// replacedBy reports whether h is an interim backup that one of the later backups makes
+// unnecessary. The last interim backup of a generation is never replaced, and expires like a
+// regular backup, because it may have topics that the next generation does not have.
 func (h BackupHeader) replacedBy(later []BackupHeader) bool {
 	return h.Interim && slices.ContainsFunc(later, func(l BackupHeader) bool {
 		return l.Name.Generation == h.Name.Generation && !l.NeverExpires() && !l.Deletion
 	})
 }
 
-// NeedsInterim reports whether garbage collection must first write an interim point (see
-// BackupHeader.Interim). That is so unless the generation has a real backup that is younger than
-// maxAgeMillis and will expire in the future.
+// NeedsInterim reports whether garbage collection must first write an interim backup (see
+// BackupHeader.Interim). That is the case unless the generation has a regular backup that is
+// younger than maxAgeMillis and expires in the future.
 func NeedsInterim(generation uint32, backups []BackupHeader, nowMillis, maxAgeMillis int64) bool {
 	return !slices.ContainsFunc(backups, func(h BackupHeader) bool {
 		age := nowMillis - h.TimeMillis
@@ -149,15 +154,16 @@ func NeedsInterim(generation uint32, backups []BackupHeader, nowMillis, maxAgeMi
 	})
 }
 
-// LiveSet is the set of pieces and catalogs that garbage collection must keep.
+// LiveSet is the set of data objects and catalogs that garbage collection must keep.
 type LiveSet struct {
 	generation uint32
 	horizons   []*Backup
 	catalogs   map[metadata.PartitionID][]metadata.ObjectName
 }
 
-// NewLiveSet returns the objects that the running cluster needs. im must be taken before the backups
-// are listed. Then the objects of a backup that is too new for the list are protected too.
+// NewLiveSet returns the set of objects that the running cluster needs. im must be taken before the
+// backups are listed, so that the objects of a backup that is too new for the list are protected
+// too.
 func NewLiveSet(im *metadata.Image) *LiveSet {
 	n := &LiveSet{
 		generation: metadata.StampOf(im).Generation, catalogs: map[metadata.PartitionID][]metadata.ObjectName{},
@@ -179,7 +185,7 @@ func (n *LiveSet) AddHorizon(p *Backup) {
 	n.AddRoot(p)
 }
 
-// AddRoot keeps only the catalogs that a backup names, and their pieces.
+// AddRoot keeps only the catalogs that a backup references, and their data objects.
 func (n *LiveSet) AddRoot(p *Backup) {
 	for id, pointer := range p.Pointers() {
 		if !slices.Contains(n.catalogs[id], pointer.Catalog) {
@@ -198,8 +204,8 @@ func (n *LiveSet) IsRecent(k Key) bool {
 }
 
 // lowestNewStamp returns the lowest stamp (ownership generation and Raft index) that an object can
-// have if it is added to a partition's archive after the backup p. For a partition that p has, the
-// backup's own stamp would be too high: an upload may have begun before the backup, and be
+// have if it is added to a partition's archive after the backup p. For a partition that exists in
+// p, the backup's own stamp would be too high: an upload may have begun before the backup, and be
 // committed after it.
 func (p *Backup) lowestNewStamp(id metadata.PartitionID) metadata.Stamp {
 	if t, ok := p.Image.TopicByID(id.Topic); ok && int(id.Partition) < len(t.Partitions) {
@@ -208,8 +214,8 @@ func (p *Backup) lowestNewStamp(id metadata.PartitionID) metadata.Stamp {
 	return p.Name.Stamp
 }
 
-// Catalogs returns the catalogs of a partition that must be kept, with all their pieces. Do not
-// modify the result.
+// Catalogs returns the catalogs of a partition that must be kept, along with all their data
+// objects. Do not modify the result.
 func (n *LiveSet) Catalogs(id metadata.PartitionID) []metadata.ObjectName { return n.catalogs[id] }
 
 // Garbage returns those of the given objects of a partition that may be deleted. read loads a
@@ -218,8 +224,8 @@ func (n *LiveSet) Garbage(
 	id metadata.PartitionID, objects []Key, read func(metadata.ObjectName) (*Catalog, error),
 ) ([]Key, error) {
 	listed := map[Key]bool{}
-	// A catalog that was rebuilt with stand-ins may have left out pieces that it could not trust.
-	// They may be the last copy of their records.
+	// A catalog that was rebuilt with placeholders may have omitted data objects that it could not
+	// trust. They may be the last copy of their records.
 	var untrustedUpTo metadata.Stamp
 	for _, name := range n.catalogs[id] {
 		c, err := read(name)

@@ -7,31 +7,35 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// LaterUploads is what a store has beyond one of its backups.
+// LaterUploads describes the records that were uploaded to a store after one of its backups.
 type LaterUploads struct {
-	// Partitions has those partitions for which the backup's own generation has uploaded more.
+	// Partitions contains the partitions for which the backup's own generation has uploaded more
+	// records.
 	Partitions map[metadata.PartitionID]LaterPartition
-	// Generations are the later generations that have uploaded pieces.
+	// Generations are the later generations that have uploaded data objects.
 	Generations []uint32
 	// UploadedMillis is the time of the last upload that a later catalog records, or 0.
 	UploadedMillis int64
 }
 
-// LaterPartition is what a partition has uploaded after a backup.
+// LaterPartition describes what one partition has uploaded after a backup.
 type LaterPartition struct {
-	// Pointer names the newest catalog that can be read, which may be the backup's own.
+	// Pointer references the newest readable catalog, which may be the backup's own.
 	Pointer metadata.ArchivePointer
-	// HasTransactions says that a transaction has records or a marker between the backup and Pointer.
+	// HasTransactions indicates that a transaction has records or a marker between the backup and
+	// Pointer.
 	HasTransactions bool
-	// ExtendedPointer is Pointer, unless further pieces follow whose catalog is lost or was never written.
-	// It then covers those too, and names a catalog that does not exist and must be rebuilt.
+	// ExtendedPointer equals Pointer, unless further data objects follow whose catalog is lost or
+	// was never written. It then covers those too, and references a catalog that does not exist and
+	// must be rebuilt.
 	ExtendedPointer metadata.ArchivePointer
-	// Unreadable says that an object cannot be read which may have records beyond ExtendedPointer.
+	// Unreadable indicates that an object that may have records beyond ExtendedPointer cannot be
+	// read.
 	Unreadable bool
 }
 
-// LaterUploadsFrom returns the lowest stamp of the objects with which the backup's generation has
-// continued a partition.
+// LaterUploadsFrom returns the lowest stamp of the objects that the backup's generation can have
+// added to a partition after the backup.
 func (p *Backup) LaterUploadsFrom(id metadata.PartitionID) metadata.Stamp {
 	if from := p.lowestNewStamp(id); from.Generation == p.Name.Generation {
 		return from

@@ -10,28 +10,34 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// The generations of a store form a tree. A take-over continues the backup that it restores, and a
-// claim continues the cluster's own last generation. The backups beside the way from the owner to
-// the root are abandoned: they have records that the owner never had, at offsets that it uses too.
-// Their names and times do not show that, so each generation leaves its Origin in the store.
+// The generations of a store form a tree. A takeover continues the backup that it restores, and a
+// claim continues the cluster's own last generation. The path from the current owner to the root is
+// the owner's lineage. Backups that are not on that path are abandoned: they contain records that
+// the owner never had, at offsets that it also uses. Their names and times do not reveal that, so
+// each generation writes its Origin to the store.
 
-// Origin says which state a generation continues.
+// Origin records the state from which a generation continues.
 type Origin struct {
 	Generation uint32
-	// Last and LastMillis are the name and the time of the last backup that it continues.
+	// Last and LastMillis are the name and the time of the last backup that the generation
+	// continues.
 	Last       metadata.ObjectName
 	LastMillis int64
-	// ExactMillis is the time up to which a take-over with --exact went on after Last, or 0.
+	// ExactMillis is the time up to which a takeover with --exact restored records beyond Last, or
+	// 0.
 	ExactMillis int64
-	// Adopted has the archive that each partition continues. No other piece of an earlier generation
-	// is known to be on the line. The pieces outlive the backups that show this.
+	// Adopted has the archive that each partition continues. No other data object of an earlier
+	// generation is known to belong to the lineage. It is recorded here because the data objects
+	// can exist for longer than the backups that show their adoption.
 	Adopted map[metadata.PartitionID]metadata.ArchivePointer
-	// Guessed says that the store does not tell the origin, and Unfinished that it has neither the
-	// origin nor a backup of the generation. They are not stored.
+	// Guessed indicates that the origin could not be determined from the store. Unfinished
+	// indicates that the store has neither the origin nor a backup of the generation. Neither field
+	// is stored.
 	Guessed, Unfinished bool
 }
 
-// ContinuationOf returns the origin of a generation that continues all of an earlier one.
+// ContinuationOf returns the origin of a generation that continues from the end of the generation
+// parent.
 func ContinuationOf(generation, parent uint32) Origin {
 	return Origin{Generation: generation, Last: EndOfGeneration(parent)}
 }
@@ -47,10 +53,11 @@ func (o *Origin) Adopt(id metadata.PartitionID, p metadata.ArchivePointer) {
 	o.Adopted[id] = p
 }
 
-// MayBeFromClaim reports whether the generation may have begun with logs of its own.
+// MayBeFromClaim reports whether the generation may have begun with a claim, in which case the
+// cluster already had its own logs.
 func (o Origin) MayBeFromClaim() bool { return o.Last == EndOfGeneration(o.Last.Generation) }
 
-// EndOfGeneration returns a name after all others of a generation.
+// EndOfGeneration returns a name that sorts after all other names of a generation.
 func EndOfGeneration(generation uint32) metadata.ObjectName {
 	return metadata.ObjectName{Generation: generation, Index: math.MaxInt64}
 }
@@ -70,7 +77,8 @@ func (o Origin) Encode() []byte {
 	return e.finish()
 }
 
-// DecodeOrigin returns a *CorruptionError unless p is the origin of this generation.
+// DecodeOrigin decodes p. It returns a *CorruptionError unless p is the intact origin of this
+// generation.
 func DecodeOrigin(generation uint32, p []byte) (Origin, error) {
 	d := openFrame(magicOrigin, OriginKey(generation), p)
 	o := Origin{Generation: generation, Last: d.name(), LastMillis: d.int(), ExactMillis: d.int()}
@@ -83,19 +91,19 @@ func DecodeOrigin(generation uint32, p []byte) (Origin, error) {
 
 func (o Origin) last() BackupHeader { return BackupHeader{Name: o.Last, TimeMillis: o.LastMillis} }
 
-// Lineage is a line of descent: the origins of a generation and of its ancestors. The empty line
-// abandons nothing.
+// Lineage lists the origins of a generation and of its ancestors. With an empty lineage, no backup
+// is abandoned.
 type Lineage []Origin
 
-// IsAbandoned reports whether a backup lies beside the line.
+// IsAbandoned reports whether a backup is not part of the lineage.
 func (l Lineage) IsAbandoned(h BackupHeader) bool {
 	return slices.ContainsFunc(l, func(o Origin) bool {
 		return h.Name.Generation < o.Generation && CompareBackups(h, o.last()) > 0
 	})
 }
 
-// IsAbandonedByName reports whether the name alone shows that a backup is abandoned. All later names of
-// its generation are then abandoned too.
+// IsAbandonedByName reports whether the name alone shows that a backup is abandoned. All later
+// names of its generation are then abandoned too.
 func (l Lineage) IsAbandonedByName(name metadata.ObjectName) bool {
 	return slices.ContainsFunc(l, func(o Origin) bool {
 		order := name.Compare(o.Last.Stamp)
@@ -106,18 +114,19 @@ func (l Lineage) IsAbandonedByName(name metadata.ObjectName) bool {
 	})
 }
 
-// IsUncertain reports whether it is unknown if a backup is on the line.
+// IsUncertain reports whether it is unknown if a backup is part of the lineage.
 func (l Lineage) IsUncertain(h BackupHeader) bool {
 	return slices.ContainsFunc(l, func(o Origin) bool { return o.Guessed && h.Name.Generation < o.Generation })
 }
 
-// GenerationFinished reports whether the take-over or claim that began a generation is known to have ended.
+// GenerationFinished reports whether the takeover or claim that began a generation is known to have
+// finished.
 func (l Lineage) GenerationFinished(generation uint32) bool {
 	return slices.ContainsFunc(l, func(o Origin) bool { return o.Generation == generation && !o.Unfinished })
 }
 
-// ForExactRestore returns the line for a restore with --exact. That may read an abandoned backup as far as
-// a take-over has read it.
+// ForExactRestore returns the lineage for a restore with --exact to the given time. Such a restore
+// may read an abandoned backup as far as a takeover has read it.
 func (l Lineage) ForExactRestore(millis int64) Lineage {
 	l = slices.Clone(l)
 	for i, o := range l {

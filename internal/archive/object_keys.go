@@ -53,17 +53,17 @@ func ParseName(s string) (metadata.ObjectName, bool) {
 	return n, FormatName(n) == s
 }
 
-// PartitionPrefix returns the common prefix of the keys of a partition's pieces and catalogs.
+// PartitionPrefix returns the common prefix of the keys of a partition's data objects and catalogs.
 func PartitionPrefix(id metadata.PartitionID) string {
 	return TopicsPrefix + id.Topic.String() + "/" + strconv.Itoa(int(id.Partition)) + "/"
 }
 
-// DataObjectKey returns the object key of a piece: an object with batches of a partition.
+// DataObjectKey returns the object key of a data object.
 func DataObjectKey(id metadata.PartitionID, n metadata.ObjectName) string {
 	return Key{KindDataObject, id, n}.String()
 }
 
-// CatalogKey returns the object key of a catalog: the list of a partition's pieces.
+// CatalogKey returns the object key of a catalog.
 func CatalogKey(id metadata.PartitionID, n metadata.ObjectName) string {
 	return Key{KindCatalog, id, n}.String()
 }
@@ -71,7 +71,7 @@ func CatalogKey(id metadata.PartitionID, n metadata.ObjectName) string {
 // BackupKey returns the object key of a backup.
 func BackupKey(n metadata.ObjectName) string { return Key{Kind: KindBackup, Name: n}.String() }
 
-// Key is the parsed object key of a piece, a catalog or a backup.
+// Key is the parsed object key of a data object, a catalog or a backup.
 type Key struct {
 	Kind      Kind
 	Partition metadata.PartitionID // zero if Kind is KindBackup

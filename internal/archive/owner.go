@@ -5,14 +5,14 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Owner is the content of the owner object, which names the one cluster that may write to a store.
-// Only this object and the Heartbeat are ever overwritten.
+// Owner is the content of the owner object, which identifies the one cluster that may write to a
+// store. Only this object and the Heartbeat are ever overwritten.
 type Owner struct {
 	Cluster    uuid.UUID
 	Generation uint32
 }
 
-// OwnerOf returns what the owner object must say for the cluster with this metadata to use the
+// OwnerOf returns what the owner object must contain for the cluster with this metadata to use the
 // store.
 func OwnerOf(im *metadata.Image) Owner {
 	return Owner{im.ClusterID(), metadata.ArchivesOf(im).Ownership().Generation}
@@ -26,14 +26,15 @@ func (o Owner) Encode() []byte {
 	return e.finish()
 }
 
-// DecodeOwner returns a *CorruptionError unless p is an owner object.
+// DecodeOwner decodes p. It returns a *CorruptionError unless p is an intact owner object.
 func DecodeOwner(p []byte) (Owner, error) {
 	d := openFrame(magicOwner, OwnerKey, p)
 	o := Owner{d.id(), uint32(d.int())}
 	return o, d.finish()
 }
 
-// Heartbeat is a sign of life of the store's owner.
+// Heartbeat is the object that the store's owner overwrites periodically to show that it is
+// running.
 type Heartbeat struct {
 	Owner
 	TimeMillis int64
@@ -47,7 +48,7 @@ func (s Heartbeat) Encode() []byte {
 	return e.finish()
 }
 
-// DecodeHeartbeat returns the zero Heartbeat unless p is an intact sign of life.
+// DecodeHeartbeat decodes p. It returns the zero Heartbeat unless p is an intact heartbeat object.
 func DecodeHeartbeat(p []byte) Heartbeat {
 	d := openFrame(magicHeartbeat, HeartbeatKey, p)
 	s := Heartbeat{Owner{d.id(), uint32(d.int())}, d.int()}

@@ -26,8 +26,8 @@ func AppendRange(ranges []Range, r Range) []Range {
 	return append(ranges, r)
 }
 
-// IndexBytesOf returns the size of a piece's index, given the last bytes of its object. It is for a
-// reader that has no catalog. The result is not verified: DescribeDataObject does that.
+// IndexBytesOf returns the size of a data object's index, given the object's last bytes. It is for
+// a reader that has no catalog. The result is not verified; DescribeDataObject does that.
 func IndexBytesOf(tail []byte) int64 {
 	if len(tail) < frameTail {
 		return 0
@@ -35,8 +35,8 @@ func IndexBytesOf(tail []byte) int64 {
 	return int64(binary.BigEndian.Uint32(tail[len(tail)-frameTail:]))
 }
 
-// DescribeDataObject computes a piece's catalog entry from its index and the size of its object. The
-// index does not say when the piece was uploaded or how often it was merged, so those fields are 0.
+// DescribeDataObject computes a data object's catalog entry from its index and its size. The index
+// does not record when the object was uploaded or how often it was merged, so those fields are 0.
 // The error is a *CorruptionError.
 func DescribeDataObject(id metadata.PartitionID, name metadata.ObjectName, objectBytes int64, index []byte) (DataObject, error) {
 	obj := DataObject{Name: name, Bytes: objectBytes - int64(len(index)), IndexBytes: int64(len(index))}
@@ -50,8 +50,9 @@ func DescribeDataObject(id metadata.PartitionID, name metadata.ObjectName, objec
 	return x.fillCatalogEntry(obj), nil
 }
 
-// Placeholder returns a catalog entry for offsets whose pieces are lost and unknown. It names no
-// object. So readers get an error for these offsets, as for any lost piece, and do not skip them.
+// Placeholder returns a catalog entry for offsets whose data objects are lost and unknown. The
+// entry references no object, so readers get an error for these offsets, as for any lost data
+// object, instead of skipping them.
 func Placeholder(name metadata.ObjectName, r Range, millis, abortedFrom int64) DataObject {
 	return DataObject{
 		Name: name, Start: r.Start, End: r.End, Bytes: 1, IndexBytes: 1, MaxMillis: millis, UploadedMillis: millis,
@@ -59,28 +60,31 @@ func Placeholder(name metadata.ObjectName, r Range, millis, abortedFrom int64) D
 	}
 }
 
-// IsPlaceholder reports whether p was made by Placeholder.
+// IsPlaceholder reports whether p was created by Placeholder.
 func (p DataObject) IsPlaceholder() bool { return p.Merges < 0 }
 
-// corruptionMarkSuffix turns a piece's key into that of its damage mark.
+// corruptionMarkSuffix turns a data object's key into the key of its corruption mark.
 const corruptionMarkSuffix = ".damaged"
 
-// CorruptionMarkKey returns the key of the small object which says that a piece was found damaged. A
-// listing does not show a changed byte, so the next controller would otherwise call the piece good.
+// CorruptionMarkKey returns the key of a corruption mark: a small object that records that a data
+// object was found to be corrupt. A listing does not reveal a changed byte, so without the mark the
+// next controller would consider the data object intact.
 func CorruptionMarkKey(obj Key) string { return obj.String() + corruptionMarkSuffix }
 
-// ParseCorruptionMark returns the piece that a damage mark is about.
+// ParseCorruptionMark parses the key of a corruption mark, and returns the key of the marked data
+// object.
 func ParseCorruptionMark(s string) (Key, bool) {
 	obj, marked := strings.CutSuffix(s, corruptionMarkSuffix)
 	k, ok := ParseKey(obj)
 	return k, marked && ok && k.Kind == KindDataObject
 }
 
-// RepairRequest asks a replica to upload lost pieces again from its log.
+// RepairRequest asks a replica to upload lost data objects again from its log.
 type RepairRequest struct {
-	Catalog     Key // lists the pieces
+	Catalog     Key // the catalog that lists the data objects
 	DataObjects []metadata.ObjectName
-	// Replace asks the leader for new pieces and a new catalog. Otherwise a piece is uploaded under
-	// its own name, if the log gives the same bytes. Only that mends the existing backups too.
+	// Replace asks the leader for new data objects and a new catalog. Otherwise each data object is
+	// uploaded under its original name, provided that the log yields the same bytes. Only the
+	// latter also repairs the existing backups.
 	Replace bool
 }

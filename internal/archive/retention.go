@@ -7,20 +7,23 @@ import (
 )
 
 // This file applies retention.ms and retention.bytes to tiered partitions. The local log cannot do
-// that alone, because most records are only in the object store, and some are in both places. So
-// retention goes through the archived pieces and then through the local records that are not
-// archived yet, and each offset counts once. Retention deletes no object. It only raises the log
-// start offset, as DeleteRecords does. The next catalog then lacks the pieces below that offset,
-// and garbage collection deletes them once no backup needs them.
+// that alone, because most records are only in the object store, and some are in both places.
+// Retention therefore walks the archived data objects and then the local records that are not
+// archived yet, and counts each offset once.
 //
-// A piece's grace period (see package grace) is measured from its upload, which is never earlier
-// than the write of its records.
+// Retention deletes no object. It only raises the log start offset, as DeleteRecords does. The next
+// catalog omits the data objects below that offset, and garbage collection deletes them once no
+// backup needs them.
+//
+// A data object's grace period (see package grace) is measured from its upload, which is never
+// earlier than the write of its records.
 
-// UploadTimes is what Expire has learned about the upload times in a partition's catalog. The caller
-// keeps it for the next LeaderState. Losing it costs one read of the catalog.
+// UploadTimes caches what Expire has learned about the upload times in a partition's catalog. The
+// caller passes it on to the next LeaderState. Losing it costs one read of the catalog.
 type UploadTimes struct {
-	// oldestMillis is the start of the oldest piece's grace period, or 0. The Pointer lacks it, so
-	// MayExpire would otherwise ask for the catalog at every check during that period.
+	// oldestMillis is the start of the oldest data object's grace period, or 0. The archive pointer
+	// does not contain it, so without this field MayExpire would request the catalog at every check
+	// during that period.
 	oldestMillis int64
 	bound        grace.WriteTimeBound
 }
@@ -41,8 +44,8 @@ func (l *LeaderState) MayExpire(now time.Time) bool {
 	return l.appliesRetention() && l.expired(now, first, l.Pointer.Bytes+SpanBytes(l.Pending)-first.Bytes)
 }
 
-// Expire returns the log start offset that retention.ms and retention.bytes call for. pieces are
-// those of the partition's current catalog. It updates UploadTimes.
+// Expire returns the log start offset that retention.ms and retention.bytes require. dataObjects
+// are those of the partition's current catalog. It updates UploadTimes.
 func (l *LeaderState) Expire(now time.Time, dataObjects []DataObject) (start int64) {
 	if !l.appliesRetention() {
 		return l.Start
@@ -71,7 +74,7 @@ func (l *LeaderState) Expire(now time.Time, dataObjects []DataObject) (start int
 }
 
 // appliesRetention reports whether Expire applies retention to the partition. It does not for a
-// topic that is backed up but not tiered, whose local log applies retention by itself.
+// topic that is backed up but not tiered, because there the local log applies retention.
 func (l *LeaderState) appliesRetention() bool {
 	return l.Tiered && l.Retention.Delete && !l.Hold && !l.Diverged && l.End >= l.Pointer.End
 }

@@ -10,12 +10,12 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// MaxCompactionDelay is how long failing uploads may hold back the compaction of a log.
+// MaxCompactionDelay is how long failing uploads may block the compaction of a log.
 const MaxCompactionDelay = 6 * time.Hour
 
-// maxSmallDataObjects is the most pieces below the full size that one upload adds. With the catalog
-// and a pause of 5 minutes, a slow partition thus takes at most 1,440 PUT requests a day, from
-// which docs/tiering.md derives its highest cost.
+// maxSmallDataObjects is the maximum number of data objects below the full size that one upload
+// adds. Together with the catalog, and with an interval of 5 minutes, a low-traffic partition thus
+// takes at most 1,440 PUT requests a day. docs/tiering.md derives its worst-case cost from that.
 const maxSmallDataObjects = 4
 
 var errDiverged = errors.New("the local log has diverged from the records in the object store")
@@ -39,24 +39,29 @@ type UploadPolicy struct {
 	Retention       config.Retention
 	DataObjectBytes int64
 	MaxWait         time.Duration // how long records may wait for upload if they are too few to fill an object
-	// MinInterval is the least time between two periodic uploads, unless a full piece waits.
+	// MinInterval is the minimum time between two periodic uploads, unless the pending records fill
+	// a data object.
 	MinInterval time.Duration
-	// EraseWithin is how long new backups may still have what compaction has removed; 0: for ever.
+	// EraseWithin is how long new backups may still contain records that compaction has removed. 0
+	// means no limit.
 	EraseWithin time.Duration
 }
 
-// LeaderState is what a partition's leader knows when it decides what to upload to the object store.
+// LeaderState is the input from which a partition's leader decides what to upload to the object
+// store.
 //
 // The decisions are functions of this struct and the time, so a new leader needs nothing from its
-// predecessor but the committed Pointer. Only records that are committed and synced are uploaded: a
-// log that was truncated below the archive's end would go on with other records at the same
-// offsets. Uploads wait for a full piece where they can, because a store charges for each request.
-// Whatever else makes an upload due, such as old timestamps, small segments or a rising log start,
-// waits for MinInterval. So a partition's requests are bounded by time and by bytes.
+// predecessor except the committed Pointer. Only records that are committed and synced are
+// uploaded, because a log that was truncated below the archive's end would continue with different
+// records at the same offsets.
+//
+// Where possible, an upload waits until it can fill a data object, because stores charge per
+// request. Any other trigger, such as old timestamps, small segments or a rising log start offset,
+// waits for MinInterval. A partition's requests are thus bounded by time and by bytes.
 //
 // Normally an upload appends to the archive. A compacted log is uploaded again from its start if
 // compaction has passed the archive's end, if the archive has grown to more than twice the log's
-// size, or if the archive must lose what compaction has removed (mustErase).
+// size, or if records that compaction has removed must be erased from the archive (mustErase).
 type LeaderState struct {
 	UploadPolicy
 	Pointer metadata.ArchivePointer
@@ -65,41 +70,42 @@ type LeaderState struct {
 	End               int64         // the end of the records that are committed and synced
 	Bytes             int64         // the size of all local segments
 	Pending           []SegmentSpan // the records to upload: the offsets from FirstUnarchived() to End
-	// CompactedUpTo is how far compaction has got: below this offset it may have removed records in favour
-	// of later ones.
+	// CompactedUpTo is the offset below which compaction may have removed records in favour of
+	// later ones.
 	CompactedUpTo int64
-	// ArchiveHasRemoved says that the log has all its records on this disk, and that compaction has changed
-	// some that the archive has.
+	// ArchiveHasRemoved indicates that the archive still has records that compaction has removed
+	// from the log. It is set only if all records of the log are on this disk.
 	ArchiveHasRemoved bool
-	// CatalogOutdated says that the log is tiered and was once compacted, and that its catalog is older than
-	// the topic's settings. Replicas keep their segments until there is a new catalog, because the
-	// old one may list erased records, which consumers would then read again.
+	// CatalogOutdated indicates that the log is tiered and was once compacted, and that its catalog
+	// is older than the topic's settings. Replicas keep their segments until there is a new
+	// catalog, because the old one may list erased records, which consumers would then read again.
 	CatalogOutdated bool
-	// Diverged says that the local log does not continue the archived records: it lacks their last
-	// offset or leader epoch. A newly elected leader mends that, but not while tiering and backup
-	// are turned off.
+	// Diverged indicates that the local log does not continue the archived records: it does not
+	// have their last offset or leader epoch. A newly elected leader repairs that, but not while
+	// tiering and backup are turned off.
 	Diverged bool
-	// LossAccepted says that a repair of the log has accepted the loss of the records between the
-	// archive's end and LocalStart. Uploads then continue at LocalStart.
+	// LossAccepted indicates that a repair of the log has accepted the loss of the records between
+	// the archive's end and LocalStart. Uploads then continue at LocalStart.
 	LossAccepted bool
-	// MissingRecords says that a repair has given up records that the archive may have, and that nobody has
-	// dismissed the loss. The archive is then not replaced by the log.
+	// MissingRecords indicates that a repair has discarded records that the archive may still have,
+	// and that nobody has dismissed the loss. The archive is then not replaced with the log.
 	MissingRecords bool
 	// Hold is set while a restore suspends retention for the partition. All records of a tiered
-	// partition are then due at once, because the restore waits until they have left the disk.
+	// partition are then due for upload immediately, because the restore waits until they have been
+	// removed from the disk.
 	Hold     bool
 	DiskFull bool
 
 	PendingFor time.Duration // how long the leader has known of records that are not uploaded
 	FailingFor time.Duration // how long uploads have been failing; 0 after a success
-	// SinceUpload is the time since the last upload, and SinceReset the time since the archive's first
-	// piece was uploaded. Each is the largest Duration if it is unknown.
+	// SinceUpload is the time since the last upload, and SinceReset the time since the archive's
+	// first data object was uploaded. Each is the largest Duration if it is unknown.
 	SinceUpload, SinceReset time.Duration
 
 	UploadTimes UploadTimes
 }
 
-// UploadPlan is the next change of a partition's archive. The zero UploadPlan changes nothing.
+// UploadPlan describes the next change to a partition's archive. The zero value changes nothing.
 type UploadPlan struct {
 	// Clear drops the partition's archive, by committing an empty pointer to the metadata. That
 	// needs no request to the object store.
@@ -108,13 +114,13 @@ type UploadPlan struct {
 	// start offset.
 	Write bool
 	// All records in [From, Due) are uploaded. Those in [Due, End) are uploaded only as far as they
-	// fill whole pieces.
+	// fill whole data objects.
 	From, Due, End int64
 	// Reset starts the archive over: the new catalog keeps nothing of the previous one.
 	Reset bool
-	// FullLog uploads a compacted log from its start. Compaction pauses until the upload is
-	// committed. The upload must be committed completely or not at all: a part would have records
-	// whose tombstones compaction can still remove before they are uploaded.
+	// FullLog uploads a compacted log from its start. Compaction is paused until the upload is
+	// committed. The upload must be committed completely or not at all: a partial one would have
+	// records whose tombstones compaction can still remove before they are uploaded.
 	FullLog bool
 }
 
@@ -126,12 +132,12 @@ func (l *LeaderState) FirstUnarchived() int64 {
 	return max(l.Start, l.Pointer.End)
 }
 
-// UploadsEnabled reports whether the topic's records are uploaded. For a topic that is backed up they are,
-// even with remote.log.copy.disable.
+// UploadsEnabled reports whether the topic's records are uploaded. The records of a backed-up topic
+// always are, even with remote.log.copy.disable.
 func (p *UploadPolicy) UploadsEnabled() bool { return p.Backup || p.Tiered && !p.CopyDisabled }
 
-// PlanPeriodicUpload plans the partition's next periodic upload. An error says why nothing more can be
-// uploaded.
+// PlanPeriodicUpload plans the partition's next periodic upload. An error explains why nothing more
+// can be uploaded.
 func (l *LeaderState) PlanPeriodicUpload(now time.Time) (UploadPlan, error) {
 	switch {
 	case l.shouldDropArchive():
@@ -149,32 +155,35 @@ func (l *LeaderState) PlanPeriodicUpload(now time.Time) (UploadPlan, error) {
 	return l.planUpload(due, end, !l.MissingRecords && l.Retention.Compact && l.Pointer.Bytes > 2*l.Bytes)
 }
 
-// withinMinInterval reports whether the last upload is too recent for another one that is not full. A full
-// disk and a restore do not wait, nor do readers at the offsets that a repair has given up.
+// withinMinInterval reports whether the last upload is too recent for another one that does not
+// fill a data object. The interval does not apply with a full disk, during a restore, or after a
+// repair has discarded offsets, at which readers would be stuck.
 func (l *LeaderState) withinMinInterval() bool {
 	return l.SinceUpload < l.MinInterval && !l.DiskFull && !l.Hold && !l.LossAccepted
 }
 
-// mustErase reports whether the log must be uploaded anew, so that the archive loses what
-// compaction has removed. Everything was removed after the archive's first piece was uploaded. So
-// counting from that upload keeps the deadline, and uploads the log at most once in each
-// EraseWithin.
+// mustErase reports whether the whole log must be uploaded again, to erase from the archive the
+// records that compaction has removed. All of them were removed after the archive's first data
+// object was uploaded. Counting from that upload therefore meets the deadline, and uploads the log
+// at most once per EraseWithin.
 func (l *LeaderState) mustErase() bool { return l.ArchiveHasRemoved && l.MayErase() }
 
-// MayErase reports whether it matters now if compaction has removed something.
+// MayErase reports whether records that compaction has removed, if there are any, must be erased
+// from the archive now.
 func (l *LeaderState) MayErase() bool {
 	return l.CatalogOutdated || !l.MissingRecords && !l.Tiered && l.EraseWithin > 0 && l.SinceReset >= l.EraseWithin
 }
 
-// SegmentsPerDataObject returns how many segments one piece may span. Pieces end with their segments
-// where that costs little, so that retention deletes them as it would delete the segments.
+// SegmentsPerDataObject returns how many segments one data object may span. Data objects end at
+// segment boundaries where that is cheap, so that retention deletes them as it would delete the
+// segments.
 func (l *LeaderState) SegmentsPerDataObject() int {
 	return max(1, (len(l.Pending)+maxSmallDataObjects-1)/maxSmallDataObjects)
 }
 
-// PlanRepairUpload plans an upload that replaces lost pieces by new ones, and adds no records. A log that
-// compaction may change is uploaded whole: a new piece could lack a tombstone whose record is still
-// in an older piece.
+// PlanRepairUpload plans an upload that replaces lost data objects with new ones, and adds no
+// records. A log that compaction may change is uploaded in full, because a new data object could be
+// missing a tombstone whose record is still in an older one.
 func (l *LeaderState) PlanRepairUpload(lost []DataObject) (UploadPlan, error) {
 	if l.Diverged {
 		return UploadPlan{}, errDiverged
@@ -193,8 +202,9 @@ func (l *LeaderState) PlanRepairUpload(lost []DataObject) (UploadPlan, error) {
 	return p, err
 }
 
-// ReplaceableFrom returns the offset from which the local log can replace a lost piece, or p.End. A
-// piece is replaced as a whole or not at all, because somebody may still bring its object back.
+// ReplaceableFrom returns the offset from which the local log can replace a lost data object, or
+// p.End. An object is replaced completely or not at all, because an operator may still recover the
+// original.
 func (l *LeaderState) ReplaceableFrom(p DataObject) int64 {
 	from := max(p.Start, l.Start)
 	if from < l.LocalStart && !p.IsPlaceholder() {
@@ -203,8 +213,8 @@ func (l *LeaderState) ReplaceableFrom(p DataObject) int64 {
 	return min(max(from, l.LocalStart), p.End)
 }
 
-// PlanBackupUpload plans an upload that ends exactly at cut, the offset at which a backup ends. If the log
-// starts above that offset, the plan leaves the archive empty.
+// PlanBackupUpload plans an upload that ends exactly at backupEnd, the offset at which a backup
+// ends. If the log starts above that offset, the plan leaves the archive empty.
 func (l *LeaderState) PlanBackupUpload(backupEnd int64) (UploadPlan, error) {
 	end := max(backupEnd, l.Start)
 	switch {
@@ -239,8 +249,8 @@ func (l *LeaderState) shouldDropArchive() bool {
 	return !l.Tiered && !l.Backup || l.Diverged || l.Retention.Compact && stuck
 }
 
-// planUpload returns the plan that uploads all records below the offset due, and full pieces up to
-// the offset end. whole asks for an upload from the log's start.
+// planUpload returns the plan that uploads all records below the offset due, and full data objects
+// up to the offset end. whole requests an upload from the log's start.
 func (l *LeaderState) planUpload(due, end int64, whole bool) (UploadPlan, error) {
 	p := UploadPlan{From: l.FirstUnarchived(), Due: due, End: end, Reset: !l.Pointer.Exists() || l.Start > l.Pointer.End}
 	if whole || l.mustErase() || l.Retention.Compact && (p.Reset || min(l.CompactedUpTo, l.End) > l.Pointer.End) {
@@ -269,7 +279,7 @@ func (l *LeaderState) due(now time.Time) (due, end int64) {
 	for _, s := range l.uploadableSpans(now) {
 		end = s.End
 		// Local retention rolls and deletes an active segment only once it is archived, so an
-		// expired segment is uploaded at once.
+		// expired segment is uploaded immediately.
 		asked := l.Tiered && l.LocalAge >= 0 && older(s.TimestampMillis, l.LocalAge, now)
 		switch {
 		case s.Closed || asked || l.Hold && l.Tiered || l.PendingFor >= l.MaxWait:
@@ -281,7 +291,7 @@ func (l *LeaderState) due(now time.Time) (due, end int64) {
 	return due, end
 }
 
-// uploadableSpans returns the waiting spans whose upload remote.copy.lag.* does not delay
+// uploadableSpans returns the pending spans whose upload remote.copy.lag.* does not delay
 // (KIP-1241). Those settings do not apply to a topic that is backed up.
 func (l *LeaderState) uploadableSpans(now time.Time) []SegmentSpan {
 	if l.Backup || l.Hold || l.CopyLag == 0 && l.CopyLagBytes == 0 {

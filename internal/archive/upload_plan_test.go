@@ -17,8 +17,8 @@ var uploadNow = time.UnixMilli(100_000_000_000)
 
 func ago(d time.Duration) int64 { return uploadNow.Add(-d).UnixMilli() }
 
-// tieredLeader has archived [0, 100), and 50 fresh bytes wait in its active segment. Pieces have
-// 1,000.
+// tieredLeader has archived [0, 100), and 50 recent bytes are pending in its active segment. A full
+// data object has 1,000 bytes.
 func tieredLeader() LeaderState {
 	return LeaderState{
 		Tiered: true, LocalAge: -1, LocalBytes: -1,
@@ -32,7 +32,7 @@ func backedUp(l *LeaderState)  { l.TopicArchive = config.TopicArchive{Backup: tr
 func compacted(l *LeaderState) { backedUp(l); l.Retention.Compact = true }
 func turnedOff(l *LeaderState) { l.TopicArchive = config.TopicArchive{} }
 
-// threeSegments makes two closed segments wait, which are three and two hours old.
+// threeSegments adds two pending closed segments, which are three and two hours old.
 func threeSegments(l *LeaderState) {
 	l.End, l.Pending = 130, []SegmentSpan{
 		{100, 110, 300, ago(3 * time.Hour), true, ago(3 * time.Hour)},

@@ -17,11 +17,12 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Produce, key 0, versions 0-13. Appends inline, in the order of the requests of a connection; acks=all answers when the
-// high watermark has passed, or with REQUEST_TIMED_OUT and the base offset.
+// Produce, key 0, versions 0-13. The handler appends before it returns, so the requests of a
+// connection are appended in order. With acks=all, it responds when the high watermark has passed
+// the records, or with REQUEST_TIMED_OUT and the base offset.
 // v0-v2 message sets of magic 0 and 1, stored as batches
 // v3 exactly one batch, transactional id (KIP-98)
-// v5 log start
+// v5 log start offset
 // v7 zstd (KIP-110)
 // v8 record errors (KIP-467)
 // v10 leader hints (KIP-951)
@@ -76,8 +77,8 @@ func (h *produceAPI) produce(c *protocol.Call, r *protocol.ProduceRequest) {
 	}
 }
 
-// produce is a Produce request in flight. It is reused once it is answered and its timer can no
-// longer fire.
+// produce is a Produce request in flight. It returns to the pool once the response has been sent
+// and its timer can no longer fire.
 type produce struct {
 	api  *produceAPI
 	call *protocol.Call
@@ -95,7 +96,7 @@ type produce struct {
 	firstErr  error                           // with acks=0, the reason to close the connection
 	txnChecks []txnCheck                      // partitions whose transaction needed verification
 
-	nextWait atomic.Int32   // how many entries of waits have been given to a goroutine
+	nextWait atomic.Int32   // index of the next entry of waits to append
 	helpers  sync.WaitGroup // see produce_parallel.go
 
 	waits   []produceWait // the writable partitions; after the appends, the uncommitted ones
@@ -123,7 +124,7 @@ const maxPooledResults = 4096
 // resultBytes is about the memory that one partition takes while its request waits.
 const resultBytes = 256
 
-// prepareResponse prepares for a request. It allocates the whole response up front, so that
+// prepareResponse resets p for a new request. It allocates the whole response up front, so that
 // pointers into it stay valid.
 func (p *produce) prepareResponse(r *protocol.ProduceRequest) {
 	n := 0
@@ -248,7 +249,7 @@ func (p *produce) endWithoutReply() {
 	p.recycle()
 }
 
-// countWrite counts a batch that has succeeded for the topic's list of writers.
+// countWrite records a successful batch in the topic's producer statistics.
 func (p *produce) countWrite(w *produceWait) {
 	p.call.CountWrite(errorstats.Write{
 		At: p.opts.Now, Topic: w.partition.TopicID(), Partition: w.partition.Index(),
@@ -298,7 +299,8 @@ func (p *produce) recycle() {
 	pool.Put(p)
 }
 
-// awaitReplication answers once all partitions of acks=all are committed, or the request times out.
+// awaitReplication responds to a request with acks=all once all of its partitions are committed, or
+// it times out.
 func (p *produce) awaitReplication(timeout time.Duration) {
 	p.waiting.Store(int32(len(p.waits)) + 1)
 	p.expired.Store(false)

@@ -13,14 +13,19 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// Fetch, key 1, versions 0-18. Responds at once if min bytes are available, a partition has an error or max wait is 0.
-// Otherwise it parks: one Waiter watches all its partitions until the deadline, and the fetch reads again when woken.
-// Available are the bytes in the logs, also those that do not fit into this response. A later
-// segment and archived records are always enough, as in Kafka; the latter wake it when loaded.
-// Records that must come from the disk may be held back; see fetch_replay_quota.go.
+// Fetch, key 1, versions 0-18. The handler responds immediately if min bytes are available, a
+// partition has an error or max wait is 0. Otherwise the fetch parks, like a delayed fetch in
+// Kafka's purgatory: one Waiter watches all its partitions until the deadline, and the fetch reads
+// again when it is woken.
+//
+// All bytes in the logs count as available, including those that do not fit into this response. As
+// in Kafka, records in a later segment or in the archive always satisfy min bytes; archived records
+// wake the fetch once they are loaded. Records that must be read from disk may be throttled; see
+// fetch_replay_quota.go.
+//
 // v0-v1 message sets of magic 0
-// v2-v3 of magic 1 (KIP-31, KIP-32)
-// v3 max bytes, the first batch whole (KIP-74)
+// v2-v3 message sets of magic 1 (KIP-31, KIP-32)
+// v3 max bytes, which the first batch may exceed (KIP-74)
 // v4 isolation level (KIP-98)
 // v7 sessions (KIP-227)
 // v9 leader epoch (KIP-320)
@@ -61,8 +66,8 @@ func (h *fetchAPI) fetch(c *protocol.Call, r *protocol.FetchRequest) {
 	f.resume()
 }
 
-// fetch is a Fetch request in flight. It is reused once it is answered and its timer can no longer
-// fire.
+// fetch is a Fetch request in flight. It returns to the pool once the response has been sent and
+// its timer can no longer fire.
 type fetch struct {
 	api            *fetchAPI
 	call           *protocol.Call
@@ -71,15 +76,15 @@ type fetch struct {
 	maxBytes       int
 	deadline       time.Time
 	committed      bool // isolation level read_committed
-	follower       bool // the client says that it is a broker
+	follower       bool // the request has a replica id
 	allowFollowers bool // the client can fetch from followers
 	throttled      bool // over its quota: gets no records
 	rack           string
 	session        *session
-	full           bool // all partitions are in the answer, not only those that changed
+	full           bool // the response includes unchanged partitions too
 
-	mu               sync.Mutex // serializes the attempts to read and answer
-	finished         bool       // the fetch is answered, or its connection is gone
+	mu               sync.Mutex // serializes the attempts to read and respond
+	finished         bool       // the response was sent, or the connection is closed
 	topics           []fetchTopic
 	items            []fetchItem
 	reads            []fetchRead // backing array of the items' reads in this attempt
@@ -88,25 +93,25 @@ type fetch struct {
 	timerStarted     bool // the timer was started for this request
 	parkedPartitions int  // how many partitions this fetch has added to fetchAPI.parked
 	out              fetchResponse
-	// replayThrottled is set once the fetch has had to wait for no other reason than the limit on reads from
-	// the disk, karst.replay.bytes.per.second.
+	// replayThrottled is set once the fetch has had to wait solely because of the limit on disk
+	// reads, karst.replay.bytes.per.second.
 	replayThrottled bool
 
 	converting conversionReservation
 }
 
-// fetchTopic names a topic as a fetchKey does.
+// fetchTopic identifies a topic by name or by id, like fetchKey.
 type fetchTopic struct {
 	name string
 	id   uuid.UUID
 }
 
-// fetchItem is one partition of a fetch. A client without a session names thousands in every
-// request, and their cost is mostly the memory that they touch. So an item has only what an idle
-// partition needs, and the others get a fetchRead.
+// fetchItem is one partition of a fetch. A client without a session lists thousands of partitions
+// in every request, and their cost is dominated by memory accesses. An item therefore holds only
+// what an idle partition (one with nothing new) needs. The other partitions also get a fetchRead.
 type fetchItem struct {
 	fetchPosition
-	topic     int32 // in fetch.topics; neighbours of the same topic have the same
+	topic     int32 // index in fetch.topics, shared by adjacent items of a topic
 	partition int32
 	epoch     metadata.LeaderEpoch // part's leader epoch, from before the read
 	seen      int64                // part's counter of readable bytes, from before the read
@@ -133,7 +138,7 @@ func (it *fetchItem) dropRead() {
 	}
 }
 
-// beginRead gives the item an outcome, unless it has one.
+// beginRead allocates the item's fetchRead, unless it already has one.
 func (f *fetch) beginRead(it *fetchItem) {
 	if it.idle() {
 		f.reads = append(f.reads, fetchRead{})
@@ -141,7 +146,8 @@ func (f *fetch) beginRead(it *fetchItem) {
 	}
 }
 
-// snapshotState comes before each read, so that waitForMoreBytes misses nothing that happens after it.
+// snapshotState records the partition's readable bytes and leader epoch. It must precede each read,
+// so that waitForMoreBytes misses no change that happens after the read.
 func (it *fetchItem) snapshotState() {
 	it.seen = it.part.ReadableBytes()
 	_, it.epoch = it.part.Leader()
@@ -176,7 +182,7 @@ func (f *fetch) initFromRequest(h *fetchAPI, c *protocol.Call, r *protocol.Fetch
 	f.session, f.full, f.finished, f.timerStarted, f.replayThrottled = nil, true, false, false, false
 }
 
-// resume reads the partitions, and then answers the fetch or makes it wait again. It runs on the
+// resume reads the partitions, and then responds or parks the fetch again. It runs on the
 // connection's goroutines: first from the handler, and then after every wake-up.
 func (f *fetch) resume() {
 	f.mu.Lock()
@@ -187,8 +193,8 @@ func (f *fetch) resume() {
 	}
 }
 
-// readAndRespondOrPark reads the partitions once, and then answers or parks. It reports whether f
-// was answered and may be reused.
+// readAndRespondOrPark reads the partitions once, and then responds or parks. It reports whether
+// the response was sent and f may be reused.
 func (f *fetch) readAndRespondOrPark() (reuse bool) {
 	f.wait.Unpark()
 	bytes, due, replay := f.readUnderReplayQuota()
@@ -237,7 +243,7 @@ func (f *fetch) missingBytes(read int) int {
 			missing -= it.res.Available
 		}
 	}
-	if f.committed && openTxn { // its marker is small, but may release any number of records
+	if f.committed && openTxn { // a small marker may release any number of records
 		return min(missing, 1)
 	}
 	return missing
@@ -274,13 +280,13 @@ func (f *fetch) respondWithin(d time.Duration) {
 	}
 }
 
-// idleChunkSize is how many partitions readIdlePartitions takes at a time. What it loads for them must
-// stay in the processor's first cache until it is used.
+// idleChunkSize is how many partitions readIdlePartitions processes at a time. The data that it
+// loads for them must stay in the L1 cache until it is used.
 const idleChunkSize = 32
 
-// readIdlePartitions finds the partitions that have nothing new, so that readPartitions need only
-// authorize them. Most of their cost is waiting for memory. The first two loops over a group are
-// short and take no lock, so that the processor loads many partitions at once.
+// readIdlePartitions finds the partitions that have nothing new, so that readPartitions only has to
+// authorize them. Most of their cost is cache misses. The first two loops over a chunk are short
+// and take no lock, so that the CPU can load many partitions concurrently.
 func (f *fetch) readIdlePartitions() {
 	idle := f.api.set.IdleReader(replica.ReadRequest{ReadCommitted: f.committed, AllowFollower: f.allowFollowers, Rack: f.rack})
 	var found *fetchItem // the last item whose topic was looked up
@@ -377,7 +383,7 @@ func (f *fetch) findPartition(it *fetchItem) (err error) {
 	default:
 		it.part, err = f.api.set.Get(t.name, it.partition)
 	}
-	if f.follower && err == nil { // brokers replicate on the cluster's port only
+	if f.follower && err == nil { // brokers replicate only over the cluster port
 		leader, epoch := it.part.Leader()
 		return &replica.NotLeaderError{Leader: leader, Epoch: epoch}
 	}
@@ -400,8 +406,8 @@ func (it *fetchItem) findPartitionByTopicID(set *replica.Set, id uuid.UUID) (err
 }
 
 const (
-	// maxParked bounds the partitions of all parked fetches; the memory budget may allow fewer, at parkedBytes each. A fetch
-	// that would exceed the bound responds at once.
+	// maxParked bounds the total partitions of all parked fetches; the memory budget may allow
+	// fewer, at parkedBytes each. A fetch that would exceed the bound responds immediately.
 	maxParked   = 500_000
 	parkedBytes = 400
 	// smallFetchPartitions is the most partitions that a fetch may have to count as small. The last
@@ -428,7 +434,7 @@ func (f *fetch) mayPark() bool {
 		return false
 	}
 	f.parkedPartitions = n
-	if cap(f.items) > 2*n+smallFetchPartitions { // the capacity is left from a larger fetch, and is not counted
+	if cap(f.items) > 2*n+smallFetchPartitions { // capacity left by a larger fetch is not accounted for
 		f.topics, f.items, f.reads, f.out = slices.Clone(f.topics), slices.Clone(f.items), nil, fetchResponse{}
 	}
 	return true
@@ -503,10 +509,10 @@ func (f *fetch) recycle() {
 	pool.Put(f)
 }
 
-// awaitPendingWrites follows the first attempt of a fetch. If the fetch has reached the end of its
-// partitions, it waits for the acknowledged records that are not visible yet, because the client may
-// stop reading at the high watermark. It then drops the attempt and returns true. A consumer that
-// is behind never waits.
+// awaitPendingWrites runs after the first read attempt of a fetch. If the fetch has reached the end
+// of its partitions, it waits for records that have been acknowledged but are not visible yet,
+// because the client may stop reading at the high watermark. It then discards the attempt and
+// returns true. A lagging consumer never waits.
 func (f *fetch) awaitPendingWrites() bool {
 	if len(f.reads) == 0 {
 		return false

@@ -19,11 +19,14 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Fetch as followers send it on the cluster's port, in protocol.FollowerFetchVersion only. Always a session (KIP-227), which
-// lives as long as its connections; replica id and epoch are checked against the registration (KIP-903).
+// This file serves the Fetch requests that followers send to the cluster port, in
+// protocol.FollowerFetchVersion only. They always use a session (KIP-227), which lasts as long as
+// its connections. The replica id and epoch are checked against the broker's registration
+// (KIP-903).
 //
-// A fetch takes effect when it arrives. It then waits in a queue only as the right to send one response, whatever that
-// will hold. If the queue is full, its oldest fetch is answered at once, so a follower can report something at any time.
+// Fetches are pipelined. Each is applied to the session when it arrives, and is then queued only as
+// a credit for one response, whose content is decided when it is sent. If the queue is full, the
+// oldest fetch gets its response immediately, so a follower can report its state at any time.
 
 // followerAPI serves the fetches of followers.
 type followerAPI struct {
@@ -51,7 +54,7 @@ type follower struct {
 type followerLane struct {
 	*follower
 	lane  replication.Lane
-	first atomic.Pointer[protocol.Call] // any call of the connection, for Later
+	first atomic.Pointer[protocol.Call] // any call of the connection, for scheduling serve
 	timer *time.Timer
 	wake  func(due time.Time) // serveAt, bound once
 
@@ -60,7 +63,7 @@ type followerLane struct {
 		epoch      int32 // of the last request
 		waiting    []*protocol.Call
 		maxWait    time.Duration
-		deadline   time.Time // when the oldest fetch is answered although there is nothing to send
+		deadline   time.Time // when the oldest fetch gets a response, even an empty one
 		maxBytes   int
 		reads      []replica.FollowerRead
 		resp       protocol.FetchResponse
@@ -68,8 +71,8 @@ type followerLane struct {
 	}
 }
 
-// pollDeadline returns when a fetch that finds nothing is answered. The time is rounded to a shared
-// tick, so that an idle process wakes once for all followers.
+// pollDeadline returns when a fetch that finds no data gets an empty response. The time is rounded
+// to a shared tick, so that an idle process wakes once for all followers.
 func pollDeadline(received time.Time, wait time.Duration) time.Time {
 	end := received.Add(wait)
 	if wait >= 2*timeutil.BaseInterval {
@@ -186,7 +189,8 @@ func (s *follower) applyRequestToSession(r *protocol.FetchRequest) {
 	}
 }
 
-// serveAt has the oldest fetch answered at a time. It is called with other locks held.
+// serveAt schedules the response to the oldest fetch for the given time. It is called with other
+// locks held.
 func (l *followerLane) serveAt(due time.Time) {
 	if wait := time.Until(due); wait > 0 {
 		l.timer.Reset(wait)
@@ -201,8 +205,9 @@ func (l *followerLane) serve() {
 	l.serveLocked()
 }
 
-// serveLocked answers the oldest fetch if a response is due, and arranges the next call. It makes
-// one response at a time, so that the next is read only when the connection has taken this one.
+// serveLocked responds to the oldest fetch if a response is due, and schedules the next call. It
+// builds one response at a time, so that records for the next are read only after the connection
+// has accepted this one.
 func (l *followerLane) serveLocked() {
 	m := &l.mu
 	if len(m.waiting) > 0 && l.feed.IsDue(l.lane, m.deadline) {
@@ -213,7 +218,7 @@ func (l *followerLane) serveLocked() {
 	}
 }
 
-// respondLocked answers the oldest fetch with the partitions that are ready.
+// respondLocked responds to the oldest fetch with the partitions that are ready.
 func (l *followerLane) respondLocked() {
 	m := &l.mu
 	c := m.waiting[0]
@@ -243,7 +248,7 @@ func (l *followerLane) respondLocked() {
 	}
 }
 
-// fillFollowerResult writes one partition's part of the answer. With OFFSET_OUT_OF_RANGE, the
+// fillFollowerResult writes one partition's part of the response. With OFFSET_OUT_OF_RANGE, the
 // stable offset field carries the log end offset.
 func fillFollowerResult(r *replica.FollowerRead, out *protocol.FetchPartitionResult) {
 	*out = protocol.FetchPartitionResult{Index: r.Partition, HighWatermark: -1, StableOffset: -1, LogStart: -1}

@@ -172,7 +172,7 @@ type offsetLookup struct {
 
 	part    *replica.Partition
 	ends    replica.Ends
-	visible int64 // the end at the client's isolation level
+	visible int64 // the end offset at the client's isolation level
 }
 
 func (l *offsetLookup) resolvePartition(set *replica.Set, r *kmsg.ListOffsetsRequest, topic string,
@@ -211,7 +211,7 @@ func (l *offsetLookup) errorResult(err error) listedOffset {
 	return a
 }
 
-// lookUp looks up the offset for version 1 and later. Fields stay -1 if no offset is found.
+// lookUp finds the offset for version 1 and later. Fields stay -1 if no offset is found.
 func (l *offsetLookup) lookUp(ctx context.Context, budget *memory.Budget) listedOffset {
 	if l.timestamp < 0 && l.timestamp != tsMax {
 		return l.lookUpSpecialTimestamp()
@@ -238,7 +238,7 @@ func (l *offsetLookup) lookUp(ctx context.Context, budget *memory.Budget) listed
 	return a
 }
 
-// lookUpSpecialTimestamp answers the special timestamps that need no search, as Kafka's UnifiedLog
+// lookUpSpecialTimestamp resolves the special timestamps that need no search, as Kafka's UnifiedLog
 // does.
 func (l *offsetLookup) lookUpSpecialTimestamp() listedOffset {
 	a := l.emptyResult()
@@ -267,7 +267,7 @@ func (l *offsetLookup) lookUpSpecialTimestamp() listedOffset {
 	return a
 }
 
-// checkSpecialTimestamp refuses a timestamp below 0 that the request's version does not know.
+// checkSpecialTimestamp rejects a negative timestamp that the request's version does not support.
 func checkSpecialTimestamp(version int16, ts int64) error {
 	from := int16(0)
 	switch {
@@ -289,8 +289,9 @@ func checkSpecialTimestamp(version int16, ts int64) error {
 	return nil
 }
 
-// oldStyleOffsets answers version 0 with the base offsets of segments, newest first. The high watermark comes first if all
-// records are older than the requested time. Kafka uses each file's modification time; Karst uses its largest timestamp.
+// oldStyleOffsets returns the result for version 0: the base offsets of segments, newest first. The
+// high watermark comes first if all records are older than the requested time. Kafka uses each
+// file's modification time; Karst uses its largest timestamp.
 func oldStyleOffsets(p *replica.Partition, ends replica.Ends, q *kmsg.ListOffsetsRequestTopicPartition) []int64 {
 	var list []int64
 	if q.Timestamp == tsEarliest {

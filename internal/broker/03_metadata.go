@@ -13,11 +13,12 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// Metadata, key 3, versions 0-13. Answered from the image that this broker has applied.
-// v0 no list of topics means all
-// v1 controller, rack, internal topics; null means all
+// Metadata, key 3, versions 0-13. The response is built from the metadata image that this broker
+// has applied.
+// v0 an empty topic list means all topics
+// v1 controller, rack, internal topics; null means all topics
 // v2 cluster id
-// v4 auto creation may be turned off
+// v4 auto-creation can be disabled
 // v5 offline replicas
 // v7 leader epoch
 // v8 authorized operations (KIP-430)

@@ -11,10 +11,11 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// OffsetCommit, key 8, versions 0-10. Answered when the offsets are below the high watermark.
-// v0 stored in ZooKeeper once, here in the group like the others
-// v1 generation and member, a timestamp that is ignored
-// v2-v4 retention of its own
+// OffsetCommit, key 8, versions 0-10. The response is sent once the offset records are below the
+// high watermark.
+// v0 ZooKeeper offsets, which Karst stores in the group like all others
+// v1 generation and member, and a timestamp that is ignored
+// v2-v4 per-commit retention time
 // v6 leader epoch (KIP-320)
 // v7 static members (KIP-345)
 // v9 GROUP_ID_NOT_FOUND
@@ -81,7 +82,7 @@ func (o *offsetCommit) queueTopicOffsets(t *kmsg.OffsetCommitRequestTopic) {
 	o.resp.Topics = append(o.resp.Topics, out)
 }
 
-// sendResponse sends the response.
+// sendResponse adds the coordinator's result for each offset to the response, and sends it.
 func (o *offsetCommit) sendResponse(a group.Response, err error) {
 	o.set.setOffsetErrors(a, err, func(at commitIndex, err error) {
 		t := &o.resp.Topics[at.topic]

@@ -16,10 +16,11 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// OffsetFetch, key 9, versions 0-10. A partition without a commit has offset -1 and no error, in groups that do not exist
-// too. An offset with a pending transactional commit is unstable: a client that requires stable offsets must retry.
-// v0 from ZooKeeper once, here from the group
-// v2 all topics, error of the whole group
+// OffsetFetch, key 9, versions 0-10. A partition without a committed offset gets offset -1 and no
+// error, even if the group does not exist. An offset with a pending transactional commit is
+// unstable: a client that requires stable offsets must retry.
+// v0 ZooKeeper offsets, which Karst reads from the group like all others
+// v2 all topics, group-level error
 // v5 leader epoch (KIP-320)
 // v7 require stable (KIP-447)
 // v8 several groups (KIP-709)
@@ -94,8 +95,8 @@ func (h *groupAPI) fetchSingleGroupOffsets(c *protocol.Call, im *metadata.Image,
 	}
 }
 
-// fetchGroupOffsets answers for one group. Versions 0 and 1 have no group-level error, so each
-// partition carries it.
+// fetchGroupOffsets builds the result for one group. Versions 0 and 1 have no group-level error, so
+// each partition carries it.
 func (h *groupAPI) fetchGroupOffsets(f offsetFetch, req *kmsg.OffsetFetchRequest, q *kmsg.OffsetFetchRequestGroup,
 ) kmsg.OffsetFetchResponseGroup {
 	c, version := f.call, req.Version
@@ -156,20 +157,21 @@ type offsetFetch struct {
 	version    int16
 	out        *kmsg.OffsetFetchResponseGroup
 	duplicates *duplicateLimiter[groupOffset] // tracks repeated partitions across the whole request
-	sync       func() error                   // brings the metadata up to date, once in a request
+	sync       func() error                   // refreshes the metadata, at most once per request
 	failed     int16                          // if not 0, the error code for every partition
 	// unstable reports whether a partition has a pending transactional commit. It is nil if the client does not require
 	// stable offsets.
 	unstable func(topic string, partition int32) bool
-	// afterLoss holds the offsets in the answer that may point past records which the partition has
-	// lost.
+	// afterLoss holds the offsets in the response that may point past records which the partition
+	// has lost.
 	afterLoss map[group.TopicPartition]group.Offset
 
-	// The rest is about partitions that the request names, as a consumer's does.
+	// The remaining fields apply only to partitions that the request lists explicitly, as a
+	// consumer's request does.
 
 	newPartitionOffsets map[*metadata.Topic][]group.CommittedOffset
-	missingPartitions   map[*metadata.Topic]bool              // followed topics that lack one of the partitions
-	starts              map[group.TopicPartition]group.Offset // those that stand for the log start
+	missingPartitions   map[*metadata.Topic]bool              // followed topics for which an unknown partition was requested
+	starts              map[group.TopicPartition]group.Offset // offsets that stand for the log start offset
 	reset               map[group.TopicPartition]bool         // see group.Offset.AwaitsFetch
 }
 
@@ -204,7 +206,7 @@ func (f *offsetFetch) offsetOf(g *group.Group, t *metadata.Topic, name string, p
 	return o, ok
 }
 
-// putLazy sets an entry of a map that is made on first use.
+// putLazy sets an entry of a map that is allocated on first use.
 func putLazy[K comparable, V any](m *map[K]V, key K, value V) {
 	if *m == nil {
 		*m = map[K]V{}
@@ -212,8 +214,9 @@ func putLazy[K comparable, V any](m *map[K]V, key K, value V) {
 	(*m)[key] = value
 }
 
-// checkPartitionCounts makes the client ask again if one of the topics has grown. It may have heard of a
-// new partition before this broker, and would take "no offset" as a reason to begin at the end.
+// checkPartitionCounts refreshes the metadata, and returns a retriable error if one of the topics
+// has gained partitions. The client may have learned of a new partition before this broker did. If
+// it got "no offset" for that partition, it could start at the log end and skip records.
 func (h *groupAPI) checkPartitionCounts(syncImage func() error, topics map[*metadata.Topic]bool) error {
 	err := syncImage()
 	for t := range topics {
@@ -225,8 +228,8 @@ func (h *groupAPI) checkPartitionCounts(syncImage func() error, topics map[*meta
 }
 
 // adjustForLostRecords handles partitions that have lost records. It replaces each committed offset
-// in f.noted with the offset at which the group should resume after the loss, and each one in
-// f.starts with the log start.
+// in f.afterLoss with the offset at which the group should resume after the loss, and each one in
+// f.starts with the log start offset.
 func (f *offsetFetch) adjustForLostRecords(groups *coordinator.Coordinator) {
 	var starts map[group.TopicPartition]int64
 	if f.starts != nil {
@@ -312,8 +315,8 @@ func (f *offsetFetch) addTopicResults(
 	f.out.Topics = append(f.out.Topics, t)
 }
 
-// omitsRepeatedOffset reports whether to omit an offset because the request has named it too often;
-// see duplicateLimiter.
+// omitsRepeatedOffset reports whether to omit an offset because the request has listed it too
+// often; see duplicateLimiter.
 func (f *offsetFetch) omitsRepeatedOffset(topic string, partition int32, metadata string) bool {
 	omit := f.duplicates.omit(groupOffset{f.out.Group, group.TopicPartition{Topic: topic, Partition: partition}})
 	f.duplicates.countResultSize(0, len(metadata))

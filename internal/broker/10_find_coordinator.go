@@ -15,10 +15,10 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// FindCoordinator, key 10, versions 0-6. The first request for a group triggers the creation of __consumer_offsets and gets
-// a retriable error.
+// FindCoordinator, key 10, versions 0-6. The first request for a group triggers the creation of
+// __consumer_offsets and gets a retriable error.
 // v1 transactions
-// v4 several keys at once (KIP-699)
+// v4 batched keys (KIP-699)
 // v6 share groups (KIP-932)
 
 // The key types of a FindCoordinator request.
@@ -49,8 +49,8 @@ func (h *groupAPI) findCoordinator(c *protocol.Call, req *kmsg.FindCoordinatorRe
 	h.leaderless.replyOrDisconnect(c, resp, slices.ContainsFunc(resp.Coordinators, h.withholdsCoordinator))
 }
 
-// withholdsCoordinator reports whether the result k names no coordinator or an outdated one,
-// although another broker may well know the coordinator.
+// withholdsCoordinator reports whether the result k has no coordinator or a possibly stale one
+// because this broker is isolated. Another broker is then likely to know the coordinator.
 func (h *groupAPI) withholdsCoordinator(k kmsg.FindCoordinatorResponseCoordinator) bool {
 	return k.ErrorCode == codeOf(coordinator.ErrNotAvailable) && h.set.Isolated() || h.set.IsolatedWithoutLeadership()
 }
@@ -124,7 +124,7 @@ func coordinatorEndpoint(im *metadata.Image, leader metadata.BrokerID, listener 
 	return leader, at, nil
 }
 
-// txnCoordinator is the broker that leads the metadata log, for every transactional id.
+// txnCoordinator returns the leader of the metadata log, which coordinates every transactional id.
 func (h *groupAPI) txnCoordinator(listener string) (metadata.BrokerID, metadata.Endpoint, error) {
 	none := metadata.Endpoint{}
 	leader, ok := h.admin.Leader()

@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// JoinGroup, key 11, versions 0-9. Answered when the join phase of the rebalance ends: the leader gets all members and makes
-// the assignments.
-// v1 rebalance timeout of its own
+// JoinGroup, key 11, versions 0-9. The response is sent when the join phase of the rebalance ends.
+// The group's leader receives all members and computes the assignments.
+// v1 separate rebalance timeout
 // v4 MEMBER_ID_REQUIRED (KIP-394)
 // v5 static members (KIP-345)
 // v7 protocol type
@@ -65,7 +65,7 @@ const maxJoinBytes = 1 << 20
 
 func millis(n int32) time.Duration { return time.Duration(n) * time.Millisecond }
 
-// replyJoinError answers a JoinGroup with an error. The response carries the member id that the
+// replyJoinError responds to a JoinGroup with an error. The response carries the member id that the
 // client sent, or the new id with which it must join again.
 func (h *groupAPI) replyJoinError(c *protocol.Call, req *kmsg.JoinGroupRequest, err error) {
 	resp := kmsg.NewPtrJoinGroupResponse()

@@ -7,7 +7,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// Heartbeat, key 12, versions 0-4: renews a member's session and tells it when to rejoin.
+// Heartbeat, key 12, versions 0-4: renews a member's session and notifies the member when it must
+// rejoin.
 // v3 static members (KIP-345)
 func (h *groupAPI) heartbeat(c *protocol.Call, req *kmsg.HeartbeatRequest) {
 	if !checkNameLengths(c, req.Group, req.MemberID, orEmpty(req.InstanceID)) {

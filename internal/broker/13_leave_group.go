@@ -58,8 +58,9 @@ func (h *groupAPI) leaveGroup(c *protocol.Call, req *kmsg.LeaveGroupRequest) {
 	})
 }
 
-// isRemoval is false for a member that leaves by itself. That one knows its member id, and does not
-// give the reason of Java's admin client.
+// isRemoval reports whether an administrator is removing the member, as opposed to the member
+// leaving voluntarily. A member that leaves sends only its own member id, and not the reason that
+// Java's admin client sends.
 func isRemoval(req *kmsg.LeaveGroupRequest, m kmsg.LeaveGroupRequestMember) bool {
 	return m.MemberID == "" || len(req.Members) > 1 || orEmpty(m.Reason) == "member was removed by an admin"
 }

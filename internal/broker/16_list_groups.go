@@ -12,9 +12,10 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// ListGroups, key 16, versions 0-5: the groups that this broker coordinates, by id.
+// ListGroups, key 16, versions 0-5: the groups that this broker coordinates, sorted by id. Filters
+// are case-insensitive.
 // v4 states (KIP-518)
-// v5 types (KIP-848); filters do not mind case
+// v5 types (KIP-848)
 func (h *groupAPI) listGroups(c *protocol.Call, req *kmsg.ListGroupsRequest) {
 	resp := kmsg.NewPtrListGroupsResponse()
 	wantsState, wantsType := groupFilter(req.StatesFilter), groupFilter(req.TypesFilter)

@@ -9,10 +9,14 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// SaslHandshake, key 17, versions 0-1: after v0 the login's messages come without request headers (KIP-43, KIP-152).
+// SaslHandshake, key 17, versions 0-1. After v0, the SASL messages arrive without request headers
+// (KIP-43, KIP-152).
+//
 // SaslAuthenticate, key 36, versions 0-2.
 // v1 session lifetime (KIP-368)
-// v2 flexible Package protocol keeps the state of the login.
+// v2 flexible
+//
+// Package protocol keeps the state of the SASL exchange.
 
 type saslAPI struct{}
 

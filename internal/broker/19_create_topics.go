@@ -15,10 +15,11 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// CreateTopics, key 19, versions 0-7. Answers when the partitions take writes on this broker.
-// v1 validate only, messages
-// v4 defaults by -1
-// v5 the answer has the settings (KIP-525)
+// CreateTopics, key 19, versions 0-7. The response is sent once the new partitions accept writes on
+// this broker.
+// v1 validate only, error messages
+// v4 -1 selects the defaults
+// v5 the response includes the settings (KIP-525)
 // v6 quota (KIP-599)
 // v7 topic ids
 func (a *adminAPI) createTopics(c *protocol.Call, req *kmsg.CreateTopicsRequest) {

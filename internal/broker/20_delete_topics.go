@@ -11,9 +11,10 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// DeleteTopics, key 20, versions 0-6. The topic is gone from Metadata when this answers; its files go later.
-// v5 messages
-// v6 by id (KIP-516)
+// DeleteTopics, key 20, versions 0-6. When the response is sent, the topic no longer appears in
+// Metadata. Its files are deleted later.
+// v5 error messages
+// v6 deletion by id (KIP-516)
 func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest) {
 	ctx, cancel := adminContext(c, req.TimeoutMillis)
 	defer cancel()
@@ -24,7 +25,7 @@ func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest)
 	}
 	quota := a.quotas.mutations(c, 5, false)
 	var toDelete []uuid.UUID
-	var rows []int // for each doomed topic, its index in resp.Topics
+	var rows []int // for each topic in toDelete, its index in resp.Topics
 	seen := map[uuid.UUID]int{}
 	for _, t := range req.Topics {
 		row := len(resp.Topics)

@@ -82,7 +82,7 @@ func (h *offsetsAPI) deleteRecordsBefore(c *protocol.Call, topic string, q *kmsg
 			p.AwaitLowWatermark(start, timeout, done)
 		}
 	}
-	if h.afterBackup == nil || offset < 0 { // later, the high watermark would cover newer records
+	if h.afterBackup == nil || offset < 0 { // if postponed, -1 would cover newer records
 		trim()
 	} else {
 		h.afterBackup(p, func() {
@@ -92,7 +92,7 @@ func (h *offsetsAPI) deleteRecordsBefore(c *protocol.Call, topic string, q *kmsg
 	}
 }
 
-// checkRecordsDeletable refuses topics whose oldest records may be the current value of a key.
+// checkRecordsDeletable rejects topics whose oldest records may be the current value of a key.
 func checkRecordsDeletable(p *replica.Partition) error {
 	switch policy := p.Settings().Topic.Retention; {
 	case metadata.IsInternal(p.Topic()):

@@ -12,9 +12,10 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// InitProducerId, key 22, versions 0-5: an idempotent producer gets a new producer id. A transactional producer gets the id
-// of its transactional id, with an epoch that fences the previous producer, whose open transaction is aborted first.
-// v3 id and epoch to go on with (KIP-360)
+// InitProducerId, key 22, versions 0-5. An idempotent producer gets a new producer id. A
+// transactional producer gets the producer id of its transactional id, with an epoch that fences
+// the previous producer, whose open transaction is aborted first.
+// v3 the producer's current id and epoch, to resume after an error (KIP-360)
 // v4 PRODUCER_FENCED (KIP-588)
 // v5 TRANSACTION_ABORTABLE (KIP-890)
 

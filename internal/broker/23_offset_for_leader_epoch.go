@@ -10,9 +10,10 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// OffsetForLeaderEpoch, key 23, versions 0-4 (KIP-101, KIP-279): the largest epoch up to the one asked for, and where it
-// ends. An epoch that this leader does not know yet gives -1 and no error.
-// v1 the epoch in the answer
+// OffsetForLeaderEpoch, key 23, versions 0-4 (KIP-101, KIP-279): returns the largest epoch up to
+// the requested one, and its end offset. An epoch that this leader does not know yet gets -1 and no
+// error.
+// v1 the response includes the epoch
 // v2 current leader epoch (KIP-320)
 func (h *offsetsAPI) offsetForLeaderEpoch(c *protocol.Call, r *kmsg.OffsetForLeaderEpochRequest) {
 	resp := kmsg.NewPtrOffsetForLeaderEpochResponse()

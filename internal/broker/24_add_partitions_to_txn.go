@@ -12,10 +12,11 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// AddPartitionsToTxn, key 24, versions 0-5: partitions that a producer is about to write to; all are added, or none.
+// AddPartitionsToTxn, key 24, versions 0-5: adds the partitions that a producer is about to write
+// to. Either all are added, or none.
 // v2 PRODUCER_FENCED (KIP-588)
-// v4 for brokers: several transactions at once, or only the question whether partitions are in one
-// (KIP-890). Karst's own brokers need neither: each asks its own image.
+// v4 for brokers: batched transactions, and verification without adding (KIP-890). Karst's own
+// brokers need neither, because each checks its own metadata image.
 func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToTxnRequest) {
 	resp := req.ResponseKind().(*kmsg.AddPartitionsToTxnResponse)
 	if req.Version >= 4 {
@@ -51,7 +52,7 @@ func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToT
 	c.Reply(resp)
 }
 
-// addForClient serves the form of the request that producers send. If the caller lacks a
+// addForClient serves the form of the request that producers send. If the caller is missing a
 // permission, it adds no partition and reveals nothing about the producer.
 func (h *txnAPI) addForClient(c *protocol.Call, req *kmsg.AddPartitionsToTxnRequest) *txnPartitionsToAdd {
 	a := newTxnAdd(h.set.Image())
@@ -130,7 +131,7 @@ func (a *txnPartitionsToAdd) addTopic(name string, partitions []int32) {
 	a.errs = append(a.errs, errs)
 }
 
-// rejectTopic notes a topic of which no partition can be added.
+// rejectTopic records an error for every partition of a topic.
 func (a *txnPartitionsToAdd) rejectTopic(partitions int, err error) {
 	a.bad = true
 	a.errs = append(a.errs, slices.Repeat([]error{err}, partitions))

@@ -8,11 +8,11 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// EndTxn, key 26, versions 0-5: commits or aborts a transaction. The response is sent once the decision is in the metadata
-// log, which makes it final. The markers follow.
+// EndTxn, key 26, versions 0-5: commits or aborts a transaction. The response is sent once the
+// decision is in the metadata log, which makes it final. The markers are written afterwards.
 // v2 PRODUCER_FENCED (KIP-588)
 // v4 TRANSACTION_ABORTABLE (KIP-890)
-// v5 the epoch goes up, the answer says to which (KIP-890)
+// v5 bumps the epoch and returns the new one (KIP-890)
 func (h *txnAPI) endTxn(c *protocol.Call, req *kmsg.EndTxnRequest) {
 	if !checkNameLengths(c, req.TransactionalID) {
 		return

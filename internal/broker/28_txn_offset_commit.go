@@ -97,7 +97,7 @@ func (o *txnOffsetCommit) queueTopicOffsets(t *kmsg.TxnOffsetCommitRequestTopic)
 	o.resp.Topics = append(o.resp.Topics, out)
 }
 
-// sendResponse sends the response.
+// sendResponse adds the coordinator's result for each offset to the response, and sends it.
 func (o *txnOffsetCommit) sendResponse(a group.Response, err error) {
 	o.set.setOffsetErrors(a, err, func(at commitIndex, err error) {
 		t := &o.resp.Topics[at.topic]

@@ -19,7 +19,7 @@ type ACLStore interface {
 	Alter(ctx context.Context, decide func(*metadata.Security) (metadata.AlterSecurity, error)) error
 }
 
-// aclAPI lists and changes ACLs. A change is in force when it is answered.
+// aclAPI lists and changes ACLs. A change is in effect by the time its response is sent.
 type aclAPI struct{ authz *Authorizer }
 
 var errNoAuthorizer = errors.New("no authorizer is configured on the broker")
@@ -29,8 +29,8 @@ func (h aclAPI) apis() []protocol.API {
 }
 
 // syncMetadata waits until this broker has applied the ACL changes that other brokers have
-// acknowledged. Without a quorum it gives up, and the caller answers from the ACLs that this broker
-// enforces.
+// acknowledged. Without a quorum it times out, and the caller responds with the ACLs that this
+// broker enforces.
 func (h aclAPI) syncMetadata(c *protocol.Call) {
 	const timeoutMillis = 3000
 	ctx, cancel := adminContext(c, timeoutMillis)
@@ -38,8 +38,8 @@ func (h aclAPI) syncMetadata(c *protocol.Call) {
 	_ = h.authz.Store.Sync(ctx)
 }
 
-// authorizeACLRequest checks that there is an authorizer and that the caller has the given
-// permission on the cluster.
+// authorizeACLRequest checks that ACLs are enabled and that the caller has the given permission on
+// the cluster.
 func (h aclAPI) authorizeACLRequest(c *protocol.Call, op acl.Operation, detail string) error {
 	if !h.authz.enforcesACLs() {
 		return errNoAuthorizer

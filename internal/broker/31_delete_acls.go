@@ -12,10 +12,11 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// maxACLMatches bounds the answer to DeleteAcls. Kafka's limit is 10,000.
+// maxACLMatches bounds the ACLs in a DeleteAcls response. Kafka's limit is 10,000.
 const maxACLMatches = 100_000
 
-// DeleteAcls, key 31, versions 0-3. The answer lists a deleted ACL under every filter that matches it.
+// DeleteAcls, key 31, versions 0-3. The response lists a deleted ACL under every filter that
+// matches it.
 func (h aclAPI) deleteACLs(c *protocol.Call, req *kmsg.DeleteACLsRequest) {
 	ctx, cancel := adminContext(c, 0)
 	defer cancel()

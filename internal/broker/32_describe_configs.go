@@ -144,9 +144,10 @@ func (a *adminAPI) checkIsThisBroker(name string) error {
 	return nil
 }
 
-// withDerivedSettings fills in what a Kafka broker must be told and this one can work out: its id,
-// its directories, and advertised.listeners, where a port of 0 is known only after binding. Tools
-// read them, and kafka-python expects the last to be static.
+// withDerivedSettings adds the settings that a Kafka broker must be configured with but this broker
+// derives: its id, its directories, and advertised.listeners, in which a port of 0 is resolved only
+// after binding. Tools read them, and kafka-python expects advertised.listeners to be a static
+// setting.
 func (a *adminAPI) withDerivedSettings(static map[string]string, im *metadata.Image) map[string]string {
 	id := strconv.Itoa(int(a.id))
 	out := map[string]string{}
@@ -222,12 +223,14 @@ func synonym(o config.Option, s config.Synonym) kmsg.DescribeConfigsResponseReso
 	return out
 }
 
-// isOversized reports whether a value is too long for a response. It can come from the broker's
-// file or from an earlier release. Such a value is described as sensitive, which is how the protocol
-// says that a value is set but withheld. A client might write a truncated value back.
+// isOversized reports whether a value is too long for a response. Such a value can come from the
+// broker's configuration file or from an earlier release. It is described as sensitive, which is
+// how the protocol indicates that a value is set but withheld. It is not truncated, because a
+// client might write the truncated value back.
 func isOversized(value string) bool { return len(value) > config.MaxValueBytes }
 
-// visibleConfigValue returns the value to send: null if it is unset, or a secret that is not empty.
+// visibleConfigValue returns the value to send, or null if the value is unset or is a non-empty
+// secret.
 func visibleConfigValue(o config.Option, v config.Value) *string {
 	if v.Null || o.Sensitive && v.Text != "" {
 		return nil

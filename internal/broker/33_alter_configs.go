@@ -16,8 +16,9 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// AlterConfigs, key 33, versions 0-2: replaces the whole set of settings. Omitted ones return to
-// their defaults, except those that protect an internal topic, the registry's or an imported one.
+// AlterConfigs, key 33, versions 0-2: replaces the whole set of settings. Omitted settings return
+// to their defaults, except those that protect an internal topic, the schema registry's topic or an
+// imported topic.
 func (a *adminAPI) alterConfigs(c *protocol.Call, req *kmsg.AlterConfigsRequest) {
 	ctx, cancel := adminContext(c, 0)
 	defer cancel()
@@ -42,8 +43,8 @@ func changedSettings(c controller.ConfigChange) string {
 		auditedSettings(c.Resource.Type, c.Ops))
 }
 
-// auditedSettings lists settings with their values. The values share a number of bytes, so that a
-// long one pushes no later name out of the audit log's line.
+// auditedSettings lists settings with their values. The values share a byte budget, so that a long
+// value cannot push later names out of the audit log line.
 func auditedSettings(t metadata.ResourceType, ops []controller.ConfigOp) string {
 	const valueBytes = 500
 	signs := map[controller.Op]string{controller.OpAppend: "+=", controller.OpSubtract: "-="}
@@ -64,7 +65,7 @@ func auditedSettings(t metadata.ResourceType, ops []controller.ConfigOp) string 
 	return strings.Join(all, ", ")
 }
 
-// isPublicSetting reports whether a value is known to be no secret.
+// isPublicSetting reports whether a value is known not to be a secret.
 func isPublicSetting(t metadata.ResourceType, name, value string) bool {
 	if t == metadata.ResourceType(resourceBrokerLogger) {
 		_, isLevel := logLevels[value]
@@ -78,9 +79,9 @@ func isPublicSetting(t metadata.ResourceType, name, value string) bool {
 	return hasScope && known && !o.IsSecretValue(value) && !properties.ContainsSecret(value)
 }
 
-// checkRegistryRelease requires Alter on the cluster for a change that takes the schema registry's topic
-// from it, as `kctl schema release` does. It sets c.MayRelease for the controller, which has the
-// last word because its metadata may be newer.
+// checkRegistryRelease requires Alter on the cluster for a change that releases a topic from the
+// schema registry, as `kctl schema release` does. It sets c.MayRelease for the controller, which
+// makes the final decision because its metadata may be newer.
 func (a *adminAPI) checkRegistryRelease(call *protocol.Call, c *controller.ConfigChange, detail string) error {
 	if c.Resource.Type != metadata.ResourceTopic {
 		return nil
@@ -92,11 +93,11 @@ func (a *adminAPI) checkRegistryRelease(call *protocol.Call, c *controller.Confi
 	return a.authz.checkChange(call, acl.Alter, acl.Cluster, acl.ClusterName, detail)
 }
 
-// checkDeadLetterTopic requires of a user who orders dead letters the permissions that writing them
-// would take, because the broker writes them with none.
+// checkDeadLetterTopic requires a user who configures a dead-letter topic to have the permissions
+// needed to write to it, because the broker writes dead-letter records without authorization.
 func (a *adminAPI) checkDeadLetterTopic(call *protocol.Call, topic string, created bool, detail string) error {
 	err := a.authz.checkChange(call, acl.Write, acl.Topic, topic, detail)
-	// Only a refusal is audited, since nothing is created now.
+	// Only a denial is audited, because the topic is not created yet.
 	if err == nil && created && !a.authz.allows(call, acl.Create, acl.Cluster, acl.ClusterName) &&
 		!a.authz.allows(call, acl.Create, acl.Topic, topic) {
 		err = a.authz.checkCreateTopic(call, topic, detail)
@@ -107,8 +108,9 @@ func (a *adminAPI) checkDeadLetterTopic(call *protocol.Call, topic string, creat
 	return nil
 }
 
-// checkOwnSettings refuses a change of settings that this broker could not apply (see
-// Options.CheckSettings). It leaves a change that is invalid for other reasons to the controller.
+// checkOwnSettings rejects a change of settings that this broker could not apply (see
+// Options.CheckSettings). A change that is invalid for other reasons is left for the controller to
+// reject.
 func (a *adminAPI) checkOwnSettings(c controller.ConfigChange) error {
 	if a.checkSettings == nil || c.Resource.Type != metadata.ResourceBroker || c.Resource.Name == "" {
 		return nil
@@ -122,8 +124,8 @@ func (a *adminAPI) checkOwnSettings(c controller.ConfigChange) error {
 	return nil
 }
 
-// applyConfigChanges changes settings and waits until they are in force here. A resource that the
-// request names twice is not changed.
+// applyConfigChanges changes settings and waits until they are in effect on this broker. A resource
+// that appears twice in the request is not changed.
 func (a *adminAPI) applyConfigChanges(
 	ctx context.Context, call *protocol.Call, changes []controller.ConfigChange, validateOnly bool,
 ) []error {

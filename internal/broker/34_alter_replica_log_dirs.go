@@ -9,8 +9,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// AlterReplicaLogDirs, key 34, versions 0-2 (KIP-113): moves logs of this broker to another of its directories. The answer
-// says that the move was accepted; DescribeLogDirs shows its progress.
+// AlterReplicaLogDirs, key 34, versions 0-2 (KIP-113): moves logs of this broker to another of its
+// directories. The response only indicates that the move was accepted; DescribeLogDirs shows its
+// progress.
 // v2 flexible
 func (h *logDirsAPI) alterReplicaLogDirs(c *protocol.Call, r *kmsg.AlterReplicaLogDirsRequest) {
 	resp := kmsg.NewPtrAlterReplicaLogDirsResponse()

@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// DescribeLogDirs, key 35, versions 0-5 (KIP-113): lists the logs in each directory. Null topics mean all. Partitions
-// without a replica on this broker are omitted.
-// v3 a code for the whole answer
+// DescribeLogDirs, key 35, versions 0-5 (KIP-113): lists the logs in each directory. Null topics
+// mean all. Partitions without a replica on this broker are omitted.
+// v3 top-level error code
 // v4 size and free bytes of the volume (KIP-827)
 // v5 whether a directory is cordoned (KIP-1066)
 

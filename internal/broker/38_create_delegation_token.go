@@ -21,13 +21,14 @@ var (
 	errNoTokens       = errors.New("delegation tokens are disabled; set delegation.token.secret.key")
 	errTokenNeedsAuth = errors.New("delegation token requests require an authenticated connection that does not " +
 		"itself use a delegation token")
-	// A delegation token has no groups, so it would escape their Deny rules.
+	// A delegation token carries no groups, so it would bypass the groups' Deny rules.
 	errTokenWithGroups = errors.New("a principal that authenticated with group claims cannot create or renew a " +
 		"delegation token")
 )
 
-// CreateDelegationToken, key 38, versions 0-3. Answers when this broker accepts a login with the token.
-// v3 another owner than the requester (KIP-373)
+// CreateDelegationToken, key 38, versions 0-3. The response is sent once clients can authenticate
+// to this broker with the token.
+// v3 an owner other than the requester (KIP-373)
 func (h *accountsAPI) createToken(c *protocol.Call, req *kmsg.CreateDelegationTokenRequest) {
 	t := delegation.Token{Owner: c.Identity().Principal, Requester: c.Identity().Principal}
 	if name := orEmpty(req.OwnerPrincipalName); name != "" {
@@ -88,8 +89,8 @@ func (h *accountsAPI) issueToken(c *protocol.Call, t *delegation.Token, lifetime
 	return cmp.Or(rejection, err)
 }
 
-// checkNotRevoked refuses a token for a caller whose login has ended, or for another owner who was
-// deleted.
+// checkNotRevoked rejects a token if the caller's credentials have been revoked, or if the token is
+// for another owner who has been deleted.
 func (h *accountsAPI) checkNotRevoked(c *protocol.Call, t delegation.Token) error {
 	if err := c.Revoked(); err != nil {
 		return fmt.Errorf("%w: %w", errTokenDenied, err)
@@ -100,8 +101,9 @@ func (h *accountsAPI) checkNotRevoked(c *protocol.Call, t delegation.Token) erro
 	return nil
 }
 
-// tokensAllowed checks the precondition of all delegation token requests. Kafka checks the login
-// first; a broker with neither tokens nor an authorizer reports that tokens are disabled.
+// tokensAllowed checks the precondition of all delegation token requests. Like Kafka, it first
+// checks how the connection authenticated. However, a broker with neither tokens nor ACLs enabled
+// reports that tokens are disabled.
 func (h *accountsAPI) tokensAllowed(c *protocol.Call) error {
 	who, enabled := c.Identity(), h.tokens.SecretKey != ""
 	switch {

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// RenewDelegationToken, key 39, versions 0-2. A renewal may also shorten the token's life.
+// RenewDelegationToken, key 39, versions 0-2. A renewal may also shorten the token's lifetime.
 func (h *accountsAPI) renewToken(c *protocol.Call, req *kmsg.RenewDelegationTokenRequest) {
 	resp := kmsg.NewPtrRenewDelegationTokenResponse()
 	renew := func(t delegation.Token, cmd *metadata.AlterSecurity) error {

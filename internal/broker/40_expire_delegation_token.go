@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// ExpireDelegationToken, key 40, versions 0-2. A negative period deletes the token, even an expired one.
-// Unlike in Kafka, an administrator may end any token.
+// ExpireDelegationToken, key 40, versions 0-2. A negative period deletes the token, even an expired
+// one. Unlike in Kafka, an administrator may expire any token.
 func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTokenRequest) {
 	resp := kmsg.NewPtrExpireDelegationTokenResponse()
 	expire := func(t delegation.Token, cmd *metadata.AlterSecurity) error {
@@ -19,7 +19,8 @@ func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTo
 			resp.ExpiryTimestamp, cmd.Delete = now, []metadata.SecurityRecord{metadata.DelegationToken(t)}
 			return nil
 		}
-		// An administrator, or a login with groups, can only shorten the token's life, permanently.
+		// An administrator, or a principal with group claims, can only shorten the token's
+		// lifetime, and does so permanently.
 		if who := c.Identity(); !t.MayChange(who.Principal) || who.Groups != nil {
 			t.MaxMillis = now + min(req.ExpiryPeriodMillis, t.ExpiresMillis-now)
 		}
@@ -35,8 +36,8 @@ func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTo
 	c.Reply(resp)
 }
 
-// mayExpireAnyToken reports whether the caller may expire the tokens of others. Without an
-// authorizer nobody may.
+// mayExpireAnyToken reports whether the caller may expire the tokens of others. If ACLs are
+// disabled, nobody may.
 func (h *accountsAPI) mayExpireAnyToken(c *protocol.Call) bool {
 	return c.Key() == int16(kmsg.ExpireDelegationToken) && h.authz.enforcesACLs() &&
 		h.authz.allows(c, acl.Alter, acl.Cluster, acl.ClusterName)

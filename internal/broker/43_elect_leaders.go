@@ -16,7 +16,8 @@ const (
 	electUnclean   int8 = 1
 )
 
-// ElectLeaders, key 43, versions 0-2 (KIP-183). Null topics mean all partitions; those that need no election are left out then.
+// ElectLeaders, key 43, versions 0-2 (KIP-183). Null topics mean all partitions, in which case the
+// response omits those that need no election.
 // v1 unclean elections (KIP-460)
 func (a *adminAPI) electLeaders(c *protocol.Call, req *kmsg.ElectLeadersRequest) {
 	ctx, cancel := adminContext(c, req.TimeoutMillis)

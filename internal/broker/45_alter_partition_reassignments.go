@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// AlterPartitionReassignments, key 45, versions 0-1 (KIP-455). Answers when the reassignments have begun. Null replicas
-// cancel the one that runs.
-// v1 a target of another size can be refused (KIP-860)
+// AlterPartitionReassignments, key 45, versions 0-1 (KIP-455). The response is sent once the
+// reassignments have started. Null replicas cancel the ongoing reassignment.
+// v1 a change of the replication factor can be disallowed (KIP-860)
 func (a *adminAPI) alterReassignments(c *protocol.Call, req *kmsg.AlterPartitionAssignmentsRequest) {
 	ctx, cancel := adminContext(c, req.TimeoutMillis)
 	defer cancel()

@@ -48,7 +48,7 @@ func (h *groupAPI) offsetDelete(c *protocol.Call, req *kmsg.OffsetDeleteRequest)
 		resp.Topics = append(resp.Topics, out)
 	}
 	h.sendToCoordinator(req.Group, r, func(a group.Response, err error) {
-		if err != nil { // Kafka lists no topics then
+		if err != nil { // Kafka omits the topics after a group-level error
 			resp.ErrorCode, resp.Topics = responseCode(c, err), nil
 			c.Reply(resp)
 			return

@@ -17,8 +17,9 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// AlterUserScramCredentials, key 51, version 0 (KIP-554). Answers once for each user. As in Kafka, a request changes at most
-// one credential of a user. Deleting the last one also ends the user's connections and tokens.
+// AlterUserScramCredentials, key 51, version 0 (KIP-554). The response has one result for each
+// user. As in Kafka, a request changes at most one credential of a user. Deleting a user's last
+// credential also closes the user's connections and deletes the user's tokens.
 func (h *accountsAPI) alterUsers(c *protocol.Call, req *kmsg.AlterUserSCRAMCredentialsRequest) {
 	changes := h.readUserChanges(c, req)
 	var failed error

@@ -77,7 +77,7 @@ func quorumPartition(info cluster.QuorumInfo, now time.Time) kmsg.DescribeQuorum
 	return p
 }
 
-// raftDirectoryID is the id of the Raft directory in a server's id.
+// raftDirectoryID extracts the id of the Raft directory from a Raft server id.
 func raftDirectoryID(server string) uuid.UUID {
 	for i := range len(server) {
 		if server[i] == '-' {
@@ -90,7 +90,8 @@ func raftDirectoryID(server string) uuid.UUID {
 	return uuid.UUID{}
 }
 
-// fillQuorumNodes says where the servers listen: on their brokers' cluster ports.
+// fillQuorumNodes adds the addresses of the Raft servers, which are the cluster ports of their
+// brokers.
 func (a *adminAPI) fillQuorumNodes(resp *kmsg.DescribeQuorumResponse, info cluster.QuorumInfo) {
 	im := a.set.Image()
 	for _, s := range info.Servers {

@@ -6,10 +6,10 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// UpdateFeatures, key 57, versions 0-2 (KIP-584). Levels are those of the release: the one in force is accepted, any other
-// refused.
-// v1 kinds of upgrades, and validation only
-// v2 no results by feature
+// UpdateFeatures, key 57, versions 0-2 (KIP-584). The release determines the feature levels, so the
+// current level is accepted and any other is rejected.
+// v1 upgrade types, validate only
+// v2 no per-feature results
 func (a *adminAPI) updateFeatures(c *protocol.Call, req *kmsg.UpdateFeaturesRequest) {
 	resp := req.ResponseKind().(*kmsg.UpdateFeaturesResponse)
 	if err := a.authz.checkAlterCluster(c, "%s", markIfDryRun(req.ValidateOnly, "feature levels")); err != nil {

@@ -8,7 +8,7 @@ import (
 )
 
 // DescribeCluster, key 60, versions 0-2 (KIP-700).
-// v1 endpoint type: controllers have none of their own here
+// v1 endpoint type; Karst has no separate controller endpoints
 // v2 fenced brokers
 func (a *adminAPI) describeCluster(c *protocol.Call, req *kmsg.DescribeClusterRequest) {
 	resp := req.ResponseKind().(*kmsg.DescribeClusterResponse)

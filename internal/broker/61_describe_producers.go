@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// DescribeProducers, key 61, version 0 (KIP-664): the producers that this broker's replica remembers.
+// DescribeProducers, key 61, version 0 (KIP-664): the producer state of this broker's replica.
 func (h *offsetsAPI) describeProducers(c *protocol.Call, r *kmsg.DescribeProducersRequest) {
 	resp := kmsg.NewPtrDescribeProducersResponse()
 	var again duplicateLimiter[fetchKey]

@@ -55,7 +55,7 @@ type txnFilter struct {
 	now       time.Time
 	pattern   *regexp.Regexp // must match the whole transactional id
 	unknown   []string       // requested states that do not exist
-	none      bool           // all states that were asked for are unknown
+	none      bool           // all requested states are unknown
 }
 
 func newTxnFilter(req *kmsg.ListTransactionsRequest, now time.Time) (*txnFilter, error) {

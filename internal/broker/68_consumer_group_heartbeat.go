@@ -15,8 +15,9 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// ConsumerGroupHeartbeat, key 68, versions 0-1 (KIP-848). Answered when the group's changes so far are committed.
-// v1 regular expressions; the client makes its member id (KIP-1082)
+// ConsumerGroupHeartbeat, key 68, versions 0-1 (KIP-848). The response is sent once the group's
+// changes so far are committed.
+// v1 regular expressions; the client generates its member id (KIP-1082)
 func (h *groupAPI) consumerGroupHeartbeat(c *protocol.Call, req *kmsg.ConsumerGroupHeartbeatRequest) {
 	if !checkNameLengths(c, req.Group, req.MemberID, orEmpty(req.InstanceID), orEmpty(req.RackID),
 		orEmpty(req.SubscribedTopicRegex), orEmpty(req.ServerAssignor)) ||

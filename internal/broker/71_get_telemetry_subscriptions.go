@@ -26,7 +26,8 @@ func telemetryClient(c *protocol.Call, instance uuid.UUID) telemetry.Client {
 	}
 }
 
-// GetTelemetrySubscriptions, key 71, version 0 (KIP-714): assigns an instance id and says which metrics to push.
+// GetTelemetrySubscriptions, key 71, version 0 (KIP-714): assigns an instance id and returns the
+// metrics that the client should push.
 func (h telemetryAPI) getSubscriptions(c *protocol.Call, req *kmsg.GetTelemetrySubscriptionsRequest) {
 	instance := uuid.UUID(req.ClientInstanceID)
 	var err error

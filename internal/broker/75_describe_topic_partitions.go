@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// DescribeTopicPartitions, key 75, version 0 (KIP-966): topics by name, a bounded number of partitions in one answer, with a
-// cursor for the next page.
+// DescribeTopicPartitions, key 75, version 0 (KIP-966): describes topics in the order of their
+// names. A response has a bounded number of partitions, and a cursor for the next page.
 func (a *adminAPI) describeTopicPartitions(c *protocol.Call, req *kmsg.DescribeTopicPartitionsRequest) {
 	resp := req.ResponseKind().(*kmsg.DescribeTopicPartitionsResponse)
 	if !validCursor(req) {

@@ -71,8 +71,8 @@ func (h *shareAPI) shareFetch(c *protocol.Call, req *kmsg.ShareFetchRequest) {
 	}
 }
 
-// serveSession authorizes a share request and passes it on to its session. A non-empty fault says
-// why the request is invalid. Either serveSession returns an error or reply is called.
+// serveSession authorizes a share request and passes it on to its session. A non-empty fault is the
+// reason why the request is invalid. Either serveSession returns an error or reply is called.
 func (h *shareAPI) serveSession(c *protocol.Call, r delivery.Request, fault string, reply func(delivery.Response)) error {
 	if err := h.authorizeShareGroup(c, acl.Read, r.Group); err != nil {
 		return err
@@ -127,7 +127,7 @@ func (h *shareAPI) shareFetchResponse(c *protocol.Call, done delivery.Response) 
 }
 
 func shareFetchCode(err error) int16 {
-	if errors.Is(err, share.ErrNoState) { // as in Kafka: clients retry after this code, and give up after INVALID_REQUEST
+	if errors.Is(err, share.ErrNoState) { // as in Kafka: clients retry this code, but not INVALID_REQUEST
 		return codeUnknown
 	}
 	return codeOf(err)

@@ -23,7 +23,8 @@ const (
 	acceptableRecoveryLag    = 10_000
 )
 
-// maxCreatedPerHeartbeat bounds the work of one answer. Later heartbeats create the other internal topics.
+// maxCreatedPerHeartbeat bounds the internal topics that one heartbeat creates. Later heartbeats
+// create the others.
 const maxCreatedPerHeartbeat = 100
 
 // StreamsGroupHeartbeat, key 88, versions 0-1 (KIP-1071).
@@ -92,7 +93,7 @@ func (h streamsAPI) checkTopics(c *protocol.Call, t *streams.Topology) error {
 	return nil
 }
 
-// checkStreamsFields refuses a request with fields that a streams.Heartbeat cannot represent, such
+// checkStreamsFields rejects a request with fields that a streams.Heartbeat cannot represent, such
 // as an empty id or a topic pattern.
 func checkStreamsFields(req *kmsg.StreamsGroupHeartbeatRequest) error {
 	for _, id := range []*string{&req.Group, req.InstanceID, req.RackID} {
@@ -141,9 +142,9 @@ func (h streamsAPI) fillResponse(
 	}
 }
 
-// createInternalTopics starts the creation in the background. failure says why a topic is not
-// created. A missing permission is no error, as in Kafka: the member waits until somebody creates
-// it.
+// createInternalTopics starts to create topics in the background. failure explains why a topic is
+// not created. As in Kafka, a missing permission is not an error: the member waits until somebody
+// else creates the topic.
 func (h streamsAPI) createInternalTopics(c *protocol.Call, id string, topics []streams.InternalTopic) (failure string) {
 	for _, t := range topics[:min(len(topics), maxCreatedPerHeartbeat)] {
 		if err := h.authz.checkCreateTopic(c, t.Name, "internal topic of the streams group "+id); err != nil {

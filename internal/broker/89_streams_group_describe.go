@@ -46,7 +46,7 @@ func (h streamsAPI) streamsGroupDescribe(c *protocol.Call, req *kmsg.StreamsGrou
 }
 
 // describe returns the description of a streams group. The caller needs Describe on every topic of
-// the topology; a refusal does not name the denied topic.
+// the topology; the error does not reveal which topic was denied.
 func (h streamsAPI) describe(c *protocol.Call, id string) (d streams.Description, err error) {
 	viewErr := h.visitGroupIfAuthorized(c, id, func(g *group.Group) {
 		var m group.Membership

@@ -62,8 +62,9 @@ func (h *accountsAPI) alterSecurity(
 	})
 }
 
-// checkPassword answers kctlmsg.CheckPassword. It confirms a guess, so it is only for those who may
-// replace the password. The audit log gets the user's name, but not the proof.
+// checkPassword handles kctlmsg.CheckPassword. It could be used to confirm a guessed password, so
+// it requires the permission to replace the password. The audit log gets the user's name, but not
+// the proof.
 func (h *accountsAPI) checkPassword(c *protocol.Call, q kctlmsg.CheckPasswordRequest) {
 	if err := h.authz.checkAlterCluster(c, validateOnlyMark+"compare the password of user %s", q.User); err != nil {
 		kctlmsg.Deny(c, err)

@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// withAccounts starts a broker that requires a login. The users root, ann, bob and cy have the password NAME-secret, and
-// only root has rights.
+// withAccounts starts a broker that requires authentication. The users root, ann, bob and cy have
+// the password NAME-secret, and only root has permissions.
 func withAccounts(t *testing.T, opts ...karsttest.Option) *karsttest.Broker {
 	for name, value := range map[string]string{
 		"listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT",
@@ -113,7 +113,7 @@ func withTokens(t *testing.T, opts ...karsttest.Option) (*karsttest.Broker, *ato
 		karsttest.Setting("delegation.token.max.lifetime.ms", "1500000"))...), clock
 }
 
-// Only the owner and the renewers change a token, and never beyond its lifetime.
+// Only the owner and the renewers can change a token, and never beyond its maximum lifetime.
 func TestDelegationTokenLifecycle(t *testing.T) {
 	b, clock := withTokens(t)
 	root, ann, bob, cy := dialAccount(t, b, "root"), dialAccount(t, b, "ann"), dialAccount(t, b, "bob"), dialAccount(t, b, "cy")

@@ -177,8 +177,8 @@ func adminContext(c *protocol.Call, millis int32) (context.Context, context.Canc
 	return context.WithTimeout(c.Ctx(), limit)
 }
 
-// awaitApplied waits until this broker has applied the committed change, so that the client can use it at once. A timeout is not
-// an error, because the change is already committed.
+// awaitApplied waits until this broker has applied the committed change, so that the client can use
+// it immediately. A timeout is not an error, because the change is already committed.
 func (a *adminAPI) awaitApplied(ctx context.Context) {
 	_ = a.set.WaitApplied(ctx, a.admin.Image().Index())
 }

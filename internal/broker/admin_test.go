@@ -512,7 +512,8 @@ func TestListConfigResources(t *testing.T) {
 	}
 }
 
-// Nobody set advertised.listeners, and the port was free to choose: the answer is what clients get in Metadata.
+// advertised.listeners is unset and the port is chosen by the OS. The response must match the
+// address that clients get in Metadata.
 func TestDescribeConfigsReportsEffectiveListeners(t *testing.T) {
 	b := karsttest.Start(t)
 	w := dial(t, b)

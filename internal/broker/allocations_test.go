@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The counts are those of the whole process, with a real socket and a real file, and so include the
-// client's. The race detector empties pools, which would raise them.
+// The allocation counts cover the whole process, with a real socket and a real file, and so include
+// the client's. The race detector empties sync.Pools, which would raise the counts.
 func TestProduceAndFetchAllocateLittle(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{disk: true})
 	r.topic("t", 2, nil)

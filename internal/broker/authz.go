@@ -14,17 +14,18 @@ import (
 	"github.com/karstlog/karst/protocol/errorstats"
 )
 
-// Authorizer authorizes requests and audits refusals and changes. A nil Guard allows everything and records nothing.
-// Handlers ask it before they validate a request, so that a refusal does not reveal whether a resource exists.
+// Authorizer enforces ACLs, and writes denials and changes to the audit log. A nil Authorizer
+// allows everything and records nothing. Handlers call it before they validate a request, so that a
+// denial does not reveal whether a resource exists.
 type Authorizer struct {
-	Policy     *acl.Policy     // nil: there is no authorizer
-	ACLs       func() *acl.Set // the current ones; takes no lock
+	Policy     *acl.Policy     // nil: ACLs are disabled
+	ACLs       func() *acl.Set // returns the current ACLs; takes no lock
 	Store      ACLStore
 	Audit      *audit.Logger
 	ErrorStats *errorstats.Counters // records denied requests; may be nil
 
-	HasGroupClaims bool // tokens give groups on this broker
-	// AuthMethods returns the kinds of login that can give a principal. It may be nil.
+	HasGroupClaims bool // this broker reads group claims from OAuth tokens
+	// AuthMethods returns the authentication methods that can yield a principal. It may be nil.
 	AuthMethods func(principal string) []string
 }
 
@@ -42,15 +43,17 @@ var (
 	}
 )
 
-// enforcesACLs reports whether there is an authorizer.
+// enforcesACLs reports whether ACLs are enabled, which corresponds to Kafka having an authorizer
+// configured.
 func (g *Authorizer) enforcesACLs() bool { return g != nil && g.Policy != nil }
 
-// HealthCheckPrincipal is the principal as which the controller looks for findings. It may describe everything,
-// and can neither read records nor change anything. No login can give it, because it lacks the
-// prefix "User:". It comes only through the relay, which takes any principal from a broker anyway.
+// HealthCheckPrincipal is the principal with which the controller checks the cluster for findings.
+// It may describe everything, but can neither read records nor change anything. No client can
+// authenticate as it, because it does not have the prefix "User:". It arrives only on connections
+// relayed by a broker, which is trusted to assert any principal anyway.
 const HealthCheckPrincipal = protocol.HealthCheckPrincipal
 
-// Decide answers a request from the current ACLs. It writes nothing to the audit log.
+// Decide evaluates a request against the current ACLs. It writes nothing to the audit log.
 func (g *Authorizer) Decide(q acl.Request) acl.Decision {
 	if !g.enforcesACLs() {
 		return acl.Decision{Allowed: true, Reason: acl.NoAuthorizer}
@@ -94,7 +97,7 @@ func (g *Authorizer) filter(c *protocol.Call, op acl.Operation, t acl.ResourceTy
 	return func(name string) bool { return g.Decide(aclRequestOf(who, op, t, name)).Allowed }
 }
 
-// check returns an error unless the caller has the permission. It audits a refusal, and also an
+// check returns an error unless the caller has the permission. It audits a denial, and also an
 // allowed change.
 func (g *Authorizer) check(c *protocol.Call, op acl.Operation, t acl.ResourceType, name string) error {
 	return g.checkChange(c, op, t, name, "")
@@ -157,8 +160,9 @@ func (g *Authorizer) writesAnyTopic(q acl.Request) bool {
 	return g.AllowsAny(q)
 }
 
-// checkAppChange is checkChange for a change that needs only an application's permission, such as the
-// reset of a group. Each of the details gets a line in the audit log. Without any, it is check.
+// checkAppChange is checkChange for a change that needs only a permission that ordinary
+// applications have, such as an offset reset, which needs Read on the group. Each of the details
+// gets a line in the audit log. Without details, it is the same as check.
 func (g *Authorizer) checkAppChange(c *protocol.Call, op acl.Operation, t acl.ResourceType, name string, details ...string,
 ) error {
 	if g == nil || len(details) == 0 {
@@ -172,7 +176,7 @@ func (g *Authorizer) checkAppChange(c *protocol.Call, op acl.Operation, t acl.Re
 	return g.denialError(c, q, d)
 }
 
-// enforce audits a decision and turns a refusal into an error.
+// enforce audits a decision and turns a denial into an error.
 func (g *Authorizer) enforce(c *protocol.Call, q acl.Request, d acl.Decision, detail string) error {
 	g.auditDecision(c, q, d, isAdminChange(c.Key(), q), detail)
 	return g.denialError(c, q, d)

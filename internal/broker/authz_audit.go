@@ -12,8 +12,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// pendingAudit holds the audit lines of a request's allowed changes until the request is answered. Each
-// then gets its outcome from the response, so that no handler can forget to report a failure.
+// pendingAudit holds the audit lines of a request's allowed changes until the response is sent.
+// Each line then gets its outcome from the response, so that no handler can forget to report a
+// failure.
 type pendingAudit struct {
 	log    *audit.Logger
 	call   *protocol.Call
@@ -25,8 +26,8 @@ type pendingAudit struct {
 type pendingLine struct {
 	audit.Event
 	entry responseEntry
-	// sampleDetails is set for what may be an application's routine, of which only samples are logged. It
-	// returns the details.
+	// sampleDetails is set for a request that may be routine application traffic, of which only
+	// samples are logged. It returns the details.
 	sampleDetails func() []string
 }
 
@@ -36,15 +37,15 @@ func (g *Authorizer) pendingAuditOf(c *protocol.Call) *pendingAudit {
 	return c.Observer(func() protocol.CallObserver { return &pendingAudit{log: g.Audit, call: c} }).(*pendingAudit)
 }
 
-// setAuditEntry says which entry of the response has the outcome of the changes that are checked next.
-// Without it, that is the entry of their topic or group, or else the whole response.
+// setAuditEntry selects the entry of the response that determines the outcome of the changes that
+// are checked next. The default is the entry for their topic or group, or else the whole response.
 func (g *Authorizer) setAuditEntry(c *protocol.Call, e responseEntry) {
 	if g.audits() {
 		g.pendingAuditOf(c).next = e
 	}
 }
 
-// auditDecision audits a refusal, and the use of a permission for a change.
+// auditDecision audits a denial, or the use of a permission for a change.
 func (g *Authorizer) auditDecision(c *protocol.Call, q acl.Request, d acl.Decision, change bool, detail string) {
 	if g.Audit == nil || d.Allowed && !change {
 		return
@@ -76,7 +77,7 @@ func (g *Authorizer) record(c *protocol.Call, e audit.Event, t acl.ResourceType)
 	switch key := kmsg.Key(c.Key()); {
 	case e.Kind != audit.Change || !e.Allowed:
 		g.Audit.Log(e)
-	case key == kmsg.Metadata || key == kmsg.StreamsGroupHeartbeat: // they create topics in the background
+	case key == kmsg.Metadata || key == kmsg.StreamsGroupHeartbeat: // these create topics in the background
 		e.Outcome = audit.Started
 		g.Audit.Log(e)
 	default:

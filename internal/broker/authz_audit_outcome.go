@@ -27,10 +27,10 @@ func entryOfPartition(topic string, partition int32) responseEntry {
 	return responseEntry{acl.Topic, topic, true, int(partition)}
 }
 
-// resultSummary sums up the results of some entries.
+// resultSummary summarizes the results of some response entries.
 type resultSummary struct {
-	succeeded bool                    // at least one has
-	failure   *protocol.ResponseError // a timeout, or else the first
+	succeeded bool                    // at least one entry succeeded
+	failure   *protocol.ResponseError // a timeout if there is one, or else the first error
 }
 
 func (t resultSummary) with(r *protocol.ResponseError) resultSummary {
@@ -42,7 +42,8 @@ func (t resultSummary) with(r *protocol.ResponseError) resultSummary {
 	return t
 }
 
-// summarizeResults sums up the results for the entry of each line, and for the whole response.
+// summarizeResults summarizes the results for the response entry of each audit line, and for the
+// whole response.
 func summarizeResults(lines []pendingLine, results []protocol.ResponseError) map[responseEntry]resultSummary {
 	summaries := map[responseEntry]resultSummary{{}: {}}
 	for i := range lines {
@@ -65,7 +66,7 @@ func summarizeResults(lines []pendingLine, results []protocol.ResponseError) map
 	return summaries
 }
 
-// setOutcome gives a line its outcome.
+// setOutcome sets the outcome and the error of an audit event from the results in the response.
 func (o *pendingAudit) setOutcome(e *audit.Event, t resultSummary) {
 	key := o.call.Key()
 	asynchronous := key == int16(kmsg.AlterPartitionAssignments) || key == int16(kmsg.AlterReplicaLogDirs)
@@ -92,14 +93,14 @@ func (o *pendingAudit) setOutcome(e *audit.Event, t resultSummary) {
 	}
 }
 
-// mayStillTakeEffect reports whether an error only says that the work has run out of time.
-// KctlFailure blames a missing controller for that.
+// mayStillTakeEffect reports whether an error code only indicates a timeout, after which the change
+// may still be applied. KctlFailure reports a timeout as NOT_CONTROLLER.
 func mayStillTakeEffect(c *protocol.Call, code int16) bool {
 	return code == codeRequestTimedOut || code == codeNotController && time.Since(c.Received()) >= kctlmsg.Timeout
 }
 
-// kctlResults adds what the answers to kctl's requests tell in other ways than by their Failure.
-// inProgress says that kctl will repeat the request to learn the outcome.
+// kctlResults adds the results that responses to kctl's requests report outside their Failure
+// field. inProgress means that kctl will repeat the request to learn the outcome.
 func kctlResults(req kmsg.Request, resp kmsg.Response, results []protocol.ResponseError,
 ) (_ []protocol.ResponseError, inProgress bool) {
 	switch req.Key() {

@@ -9,9 +9,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Caller is the sender of one of kctl's private requests. A permission on the cluster only allows
-// sending the request. The handler uses the Caller to leave out of its answer what the related
-// Kafka request would hide. A Caller is valid until the reply.
+// Caller is the sender of one of kctl's own requests. A permission on the cluster only allows
+// sending the request. The handler uses the Caller to omit from its response whatever the
+// corresponding Kafka request would hide. A Caller is valid until the response is sent.
 type Caller struct {
 	authz *Authorizer
 	call  *protocol.Call
@@ -35,25 +35,26 @@ func (c Caller) Denied(op acl.Operation, t acl.ResourceType, name string) bool {
 	return !d.Allowed && d.Reason == acl.MatchingACL
 }
 
-// Require returns an error, and audits the refusal, unless the caller has a permission. It is for a
+// Require returns an error, and audits the denial, unless the caller has a permission. It is for a
 // resource that the request names.
 func (c Caller) Require(op acl.Operation, t acl.ResourceType, name string) error {
 	return c.authz.check(c.call, op, t, name)
 }
 
-// RequireForChange is Require for a change, which the audit log gets with one line for each detail.
+// RequireForChange is Require for a change. It writes one audit log line for each detail.
 func (c Caller) RequireForChange(op acl.Operation, t acl.ResourceType, name string, details ...string) error {
 	return c.authz.checkAppChange(c.call, op, t, name, details...)
 }
 
-// DecideForReader implements health.AuthorizeFunc: it is Decide, but an empty name stands for all names.
+// DecideForReader implements health.AuthorizeFunc. It is like Decide, but an empty name stands for all
+// names.
 func (c Caller) DecideForReader(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
 	q := aclRequestOf(c.call.Identity(), op, t, name)
 	q.AllNames = name == ""
 	return c.authz.Decide(q)
 }
 
-// Decide is May with the reason.
+// Decide is like May, but returns the decision with its reason.
 func (c Caller) Decide(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
 	return c.authz.Decide(aclRequestOf(c.call.Identity(), op, t, name))
 }
@@ -74,7 +75,7 @@ func (c Caller) RequireUndelete(q kctlmsg.UndeleteRequest) error {
 	return nil
 }
 
-// RequirePurge authorizes the erasure of a deleted topic.
+// RequirePurge authorizes the permanent removal of a deleted topic's retained logs.
 func (c Caller) RequirePurge(t kctlmsg.TopicRef, dryRun bool) error {
 	return c.authz.checkChange(c.call, acl.Delete, acl.Topic, t.Name, markIfDryRun(dryRun, "purge"))
 }

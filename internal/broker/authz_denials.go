@@ -38,7 +38,8 @@ func missingPermission(q acl.Request, d acl.Decision) errorstats.Permission {
 	return errorstats.Permission{Operation: int8(q.Operation), ResourceType: int8(q.Type), Resource: q.Name, DenyACL: d.DenyRule()}
 }
 
-// denialError turns a negative decision into an error, and records it for `kctl doctor`.
+// denialError turns a denial into an error, and records it for `kctl doctor`. It returns nil if the
+// request is allowed.
 func (g *Authorizer) denialError(c *protocol.Call, q acl.Request, d acl.Decision) error {
 	if d.Allowed {
 		return nil

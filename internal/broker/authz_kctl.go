@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// KctlAPIs wraps kctl's private APIs so that each checks its permission on the cluster, and adds
+// KctlAPIs wraps kctl's own APIs so that each checks its permission on the cluster, and adds
 // kctlmsg.CheckACL.
 func (g *Authorizer) KctlAPIs(apis []protocol.API) []protocol.API {
 	apis = append(slices.Clone(apis), kctlmsg.CheckACL.Route(aclAPI{g}.checkACL))
@@ -31,8 +31,8 @@ func (g *Authorizer) KctlAPIs(apis []protocol.API) []protocol.API {
 	return apis
 }
 
-// checkKctlRequest authorizes a private request. For a change, the audit log gets the request's JSON as
-// the detail.
+// checkKctlRequest authorizes one of kctl's own requests. For a change, the audit log gets the
+// request's JSON as the detail.
 func (g *Authorizer) checkKctlRequest(c *protocol.Call, op acl.Operation) error {
 	const maxDetail = 512
 	body := kctlmsg.RedactForAudit(c.Key(), c.Body())
@@ -40,7 +40,7 @@ func (g *Authorizer) checkKctlRequest(c *protocol.Call, op acl.Operation) error 
 		op = acl.Describe
 	}
 	var intent kctlmsg.RequestEffect
-	// The long body of a request that will be refused is not worth decoding.
+	// Do not spend time decoding a long request that will be denied.
 	if g.audits() && op == acl.Alter && (len(body) <= maxDetail || g.allows(c, op, acl.Cluster, acl.ClusterName)) {
 		intent = kctlmsg.EffectOf(c.Key(), c.Body())
 		g.pendingAuditOf(c).intent = intent
@@ -62,7 +62,7 @@ func (h aclAPI) checkACL(c *protocol.Call, question kctlmsg.CheckACLRequest) {
 		h.syncMetadata(c)
 	}
 	readsGroups := h.authz != nil && h.authz.HasGroupClaims
-	if !readsGroups { // no login has any
+	if !readsGroups { // no principal has groups on this broker
 		q.Groups = nil
 	}
 	d := h.authz.Decide(q)

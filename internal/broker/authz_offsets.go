@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// auditDetails lists what a request changes in a group, for the audit log. That cuts long texts, so
-// the list continues in further lines.
+// auditDetails lists what a request changes in a group, for the audit log. The audit log truncates
+// long texts, so the list is split over several lines.
 type auditDetails struct {
 	full []string
 	last []byte
@@ -44,8 +44,9 @@ func (d *auditDetails) lines() []string {
 	return append(d.full, string(d.last))
 }
 
-// checkCommit authorizes a commit for a group. One that comes from no member may be a reset. The
-// audit log gets all of those from known tools, and samples from other clients.
+// checkCommit authorizes an offset commit for a group. A commit from a non-member may be an offset
+// reset. The audit log gets all such commits from known admin tools, and samples of those from
+// other clients.
 func (g *Authorizer) checkCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest, im *metadata.Image) error {
 	if !g.audits() || req.Generation >= 0 {
 		return g.check(c, acl.Read, acl.Group, req.Group)

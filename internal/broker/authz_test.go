@@ -27,7 +27,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// securedBroker is a broker with an authorizer, and connections of its super user and of alice.
+// securedBroker is a broker with ACLs enabled, and connections for its super user and for alice.
 type securedBroker struct {
 	t            *testing.T
 	broker       *karsttest.Broker
@@ -161,7 +161,7 @@ func TestACLsAreStoredListedAndDeleted(t *testing.T) {
 	}
 }
 
-// An ACL is in force on the live brokers when it is acknowledged.
+// An ACL is in effect on all live brokers when it is acknowledged.
 func TestACLsApplyOnEveryBrokerAndSurviveARestart(t *testing.T) {
 	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3, karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", 1),
@@ -315,7 +315,7 @@ func TestAuthorizedOperationsFollowACLs(t *testing.T) {
 	s.expect("group", g.Groups[0].AuthorizedOperations, 1<<acl.Read|1<<acl.Describe)
 }
 
-// wireRequester sends private calls over a wire.
+// wireRequester sends kctl's own requests over a raw connection.
 type wireRequester struct{ *wire }
 
 func (w wireRequester) Request(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
@@ -382,7 +382,7 @@ func TestAuditLogRecordsAuthenticationDenialsAndChanges(t *testing.T) {
 		dir := t.TempDir()
 		s := startSecured(t, karsttest.OnDisk(dir), karsttest.Setting("karst.audit.log", setting))
 		create(s.admin, 7, nil, "t")
-		ask[kmsg.Response](s.alice, 12, &kmsg.MetadataRequest{}) // a filtered list is no refusal
+		ask[kmsg.Response](s.alice, 12, &kmsg.MetadataRequest{}) // a filtered list is not a denial
 		s.produce(s.alice, "t")
 		s.createACLs(3, allow(acl.Write, acl.Topic, "t"))
 		s.produce(s.alice, "t")

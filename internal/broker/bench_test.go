@@ -8,7 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// BenchmarkProduce sends one batch of 16 KiB a request, 5 in flight, and reads the answers.
+// BenchmarkProduce sends one batch of 16 KiB per request, with 5 requests in flight, and reads the
+// responses.
 func BenchmarkProduce(b *testing.B) {
 	r := newTestBroker(b, brokerOptions{disk: true, sync: true})
 	r.topic("t", 1, nil)
@@ -18,7 +19,7 @@ func BenchmarkProduce(b *testing.B) {
 	c.pipeline(b, frame, 5)
 }
 
-// BenchmarkProduceSixPartitions sends six batches of 16 KiB a request.
+// BenchmarkProduceSixPartitions sends six batches of 16 KiB per request.
 func BenchmarkProduceSixPartitions(b *testing.B) {
 	r := newTestBroker(b, brokerOptions{disk: true, sync: true})
 	r.topic("t", 6, nil)
@@ -32,7 +33,7 @@ func BenchmarkProduceSixPartitions(b *testing.B) {
 	c.pipeline(b, frame, 5)
 }
 
-// BenchmarkFetch reads 16 KiB of each of six partitions a request.
+// BenchmarkFetch reads 16 KiB from each of six partitions per request.
 func BenchmarkFetch(b *testing.B) {
 	r := newTestBroker(b, brokerOptions{disk: true, sync: true})
 	r.topic("t", 6, nil)
@@ -47,7 +48,7 @@ func BenchmarkFetch(b *testing.B) {
 	c.pipeline(b, frame, 1)
 }
 
-// BenchmarkParkedFetch waits for a record each time.
+// BenchmarkParkedFetch measures fetches that each have to wait for a record.
 func BenchmarkParkedFetch(b *testing.B) {
 	r := newTestBroker(b, brokerOptions{disk: true, sync: true})
 	r.topic("t", 1, nil)

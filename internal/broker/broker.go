@@ -1,8 +1,17 @@
-// Package broker handles Kafka's requests, with one file per API, named after its key. A handler validates the request,
-// calls the package that owns the logic, and responds. Those packages return Go errors; errors.go maps them to Kafka's
-// codes.
+// Package broker implements the handlers of the Kafka APIs. Each API has one file, named after its
+// key. A handler authorizes and validates the request, calls the package that owns the logic, and
+// responds. Those packages return Go errors, which errors.go maps to Kafka's error codes.
 //
-// Handlers are methods of small structs that hold only their dependencies. Each struct lists its routes in apis().
+// Handlers are methods of small structs that hold only their dependencies. Each struct lists its
+// routes in apis(). Broker.APIs returns the routes for the client listeners, and InternalAPIs
+// returns those that followers use on the cluster port.
+//
+// Four components apply across all APIs:
+//   - Authorizer enforces ACLs and writes the audit log (authz*.go). permissions.go lists the
+//     permissions that each API requires.
+//   - Quotas throttles clients (quotas.go).
+//   - EventRecorder adds administrative changes to the cluster's event history (events*.go).
+//   - ErrorRecorder counts error responses for the health checks (error_stats.go).
 package broker
 
 import (
@@ -43,7 +52,7 @@ type Options struct {
 	Topics       config.Topics  // rules for creating, deleting and describing topics
 	Transactions config.Transactions
 	GroupConfig  config.Groups
-	Wall         func() time.Time // record timestamps; time.Now unless a test says otherwise
+	Wall         func() time.Time // clock for record timestamps; nil: time.Now
 	Logger       *slog.Logger
 	Level        *slog.LevelVar        // Logger's level, which clients may change; nil: fixed
 	Registry     prometheus.Registerer // nil: nothing is counted
@@ -53,11 +62,12 @@ type Options struct {
 
 	SessionBytes int64 // the memory budget's share for fetch sessions; 0: none is set
 
-	// CheckSettings refuses a change of this broker's own settings that it could not apply. It may be nil.
+	// CheckSettings rejects a change of this broker's own settings that the broker could not apply.
+	// It may be nil.
 	CheckSettings func(*metadata.Image, metadata.SetConfigs) error
 
-	// AfterBackup runs a deletion of records as soon as no running backup needs those records. A cut
-	// is the moment at which a backup fixes its offsets. AfterBackup may be nil.
+	// AfterBackup runs a deletion of records as soon as no running backup needs those records. It
+	// may be nil.
 	AfterBackup func(*replica.Partition, func())
 
 	// Schemas is the schema registry that is used for topics which validate their records' schemas.
@@ -132,7 +142,8 @@ func (o *Options) setDefaults() {
 // InternalOptions configures the handlers of the cluster port.
 type InternalOptions struct {
 	Set *replica.Set
-	// FetchMaxBytes bounds one answer to a follower, whatever it asks for; 0: Kafka's default of 55 MiB.
+	// FetchMaxBytes bounds one response to a follower, whatever the follower requests; 0: Kafka's
+	// default of 55 MiB.
 	FetchMaxBytes int
 }
 

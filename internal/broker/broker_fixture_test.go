@@ -31,10 +31,11 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// testTime is what the broker's wall clock says.
+// testTime is the time of the broker's wall clock.
 var testTime = time.UnixMilli(1_700_000_000_000)
 
-// testBroker is a broker over a disk in memory, served on a socket, whose metadata a test changes by hand.
+// testBroker is a broker with an in-memory disk, served on a socket. The test changes its metadata
+// directly.
 type testBroker struct {
 	t          testing.TB
 	dirs       *storage.Dirs
@@ -53,8 +54,8 @@ type brokerOptions struct {
 	logger *slog.Logger
 	max    int
 	check  time.Duration
-	disk   bool // a real one
-	// faulty makes the disk fail when the test says so, in rig.faults.
+	disk   bool // use a real disk
+	// faulty lets the test inject disk faults through testBroker.faults.
 	faulty bool
 }
 
@@ -122,7 +123,7 @@ func newTestBroker(t testing.TB, o brokerOptions) *testBroker {
 	return r
 }
 
-// noAdmin stands in for the cluster in tests that send no admin request.
+// noAdmin is a stub Admin for tests that send no admin request.
 type noAdmin struct{ Admin }
 
 func (noAdmin) Security() cluster.Security { return cluster.Security{} }
@@ -137,7 +138,7 @@ type fixedQuorum struct {
 
 func (q fixedQuorum) Image() *metadata.Image { return q.im }
 
-// noIDs in rig.ids makes ProducerID fail.
+// noIDs in testBroker.ids makes ProducerID fail.
 const noIDs = -5
 
 // ProducerID counts up.
@@ -166,7 +167,7 @@ func (r *testBroker) topic(name string, partitions int, configs map[string]strin
 	return c.ID
 }
 
-// client is one connection; requests may be sent ahead.
+// client is one connection; requests may be pipelined.
 type client struct {
 	t    testing.TB
 	conn net.Conn
@@ -193,7 +194,7 @@ func (c *client) send(req kmsg.Request) {
 	}
 }
 
-// receive reads the answer to the oldest unanswered request, which must be req.
+// receive reads the response to the oldest outstanding request, which must be req.
 func (c *client) receive(req kmsg.Request) kmsg.Response {
 	c.t.Helper()
 	resp, err := c.tryReceive(req)
@@ -333,7 +334,7 @@ func fetchReq(version int16, maxWait, minBytes int32, parts ...from) *kmsg.Fetch
 	return req
 }
 
-// fetchedPartition flattens a fetch answer.
+// fetchedPartition is one partition of a flattened fetch response.
 type fetchedPartition struct {
 	topic string
 	index int32

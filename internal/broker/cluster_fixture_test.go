@@ -27,8 +27,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// testCluster is several brokers that replicate over loopback sockets. Their metadata is one image that the test, and their
-// proposals, change; there is no quorum, and nobody is fenced or elected but by the test.
+// testCluster is a set of brokers that replicate over loopback sockets. They share one metadata
+// image, which the test and the brokers' proposals change. There is no quorum, and only the test
+// fences brokers or elects leaders.
 type testCluster struct {
 	t     testing.TB
 	o     clusterOptions
@@ -37,16 +38,16 @@ type testCluster struct {
 		sync.Mutex
 		im             *metadata.Image
 		subs           []*imageSubscription
-		unreachable    map[metadata.BrokerID]bool // cannot be reached
+		unreachable    map[metadata.BrokerID]bool // brokers that followers cannot reach
 		conns          map[net.Conn]metadata.BrokerID
-		dropsProposals bool // proposals get no answer
+		dropsProposals bool // proposals get no response
 	}
 }
 
 type clusterOptions struct {
 	maxLag time.Duration
 	disk   bool
-	racks  bool          // each broker has its own, and clients are sent to them
+	racks  bool          // one rack per broker, with rack-aware replica selection
 	lease  replica.Lease // of broker 1
 	fetch  replica.FetchSettings
 }
@@ -71,7 +72,7 @@ func newTestCluster(t testing.TB, n int, o clusterOptions) *testCluster {
 	c := &testCluster{t: t, o: o, nodes: map[metadata.BrokerID]*testNode{}}
 	c.mu.im, c.mu.unreachable, c.mu.conns = metadata.Empty(), map[metadata.BrokerID]bool{}, map[net.Conn]metadata.BrokerID{}
 	if o.disk {
-		t.TempDir() // the first call arranges the removal, which must come after the stop
+		t.TempDir() // registers the directory's removal, which must follow the shutdown
 	}
 	t.Cleanup(func() {
 		for _, n := range c.nodes {
@@ -89,7 +90,7 @@ func newTestCluster(t testing.TB, n int, o clusterOptions) *testCluster {
 	return c
 }
 
-// start starts a node in a new incarnation on the disk it has.
+// start starts a node as a new incarnation on its existing disk.
 func (n *testNode) start() {
 	t := n.c.t
 	t.Helper()
@@ -340,7 +341,7 @@ func (c *testCluster) change(topic string, f func(*metadata.PartitionChange)) {
 	}
 }
 
-// elect makes a member of the in-sync set the leader.
+// elect makes a member of the ISR the leader.
 func (c *testCluster) elect(topic string, id metadata.BrokerID) {
 	c.t.Helper()
 	c.change(topic, func(ch *metadata.PartitionChange) { ch.Leader, ch.NewEpoch = id, true })
@@ -360,7 +361,7 @@ func (c *testCluster) meta(topic string) metadata.Partition {
 	return t.Partitions[0]
 }
 
-// commitResult is how an acks=all append ended.
+// commitResult receives the result of an acks=all append.
 type commitResult struct {
 	wait replica.CommitWait
 	done chan error
@@ -405,7 +406,7 @@ func newIDBytes() []byte {
 	return id[:]
 }
 
-// mustCommit appends and waits for the answer.
+// mustCommit appends records and waits until they are committed.
 func (c *testCluster) mustCommit(id metadata.BrokerID, topic string, n int) {
 	c.t.Helper()
 	w, err := c.append(id, topic, n)
@@ -433,7 +434,7 @@ func (c *testCluster) until(what string, ok func() bool) {
 	testkit.Eventually(c.t, what, ok)
 }
 
-// untilISR waits for an in-sync set.
+// untilISR waits until the ISR has the given members.
 func (c *testCluster) untilISR(topic string, isr ...metadata.BrokerID) {
 	c.t.Helper()
 	c.until(fmt.Sprintf("in-sync set %v", isr), func() bool { return slices.Equal(c.meta(topic).ISR, isr) })
@@ -442,7 +443,7 @@ func (c *testCluster) untilISR(topic string, isr ...metadata.BrokerID) {
 	}
 }
 
-// contents is a replica's whole log.
+// contents returns a replica's whole log.
 func (c *testCluster) contents(id metadata.BrokerID, topic string) []byte {
 	c.t.Helper()
 	p, ok := c.nodes[id].dirs.Get(files.TopicPartition{Topic: topic})

@@ -13,8 +13,9 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// Tools parse and compare what they read, so values come back in Kafka's form. Only a decimal number
-// keeps its digits, where Kafka 4.4 does so in the answer to CreateTopics and for cluster defaults.
+// Tools parse and compare the values that they read, so values are returned in Kafka's normalized
+// format. Only a decimal number keeps its digits, as it does in Kafka 4.4 in the CreateTopics
+// response and for cluster defaults.
 func TestConfigValuesAreReturnedInKafkaFormat(t *testing.T) {
 	w := dial(t, karsttest.Start(t, karsttest.Topic("t", 1)))
 	for i, c := range []struct{ name, set, want string }{

@@ -19,15 +19,15 @@ var errManyDefaults = fmt.Errorf("%w: the request lists too many groups or subsc
 	errInvalidRequest)
 
 // encodedConfigsResponse is a DescribeConfigs response whose resources are encoded one by one. As
-// structs they take four times as much, and tools ask for all topics at once.
+// structs they would take four times as much memory, and tools request all topics in one call.
 type encodedConfigsResponse struct {
-	*kmsg.DescribeConfigsResponse // with only the resources that have an error
+	*kmsg.DescribeConfigsResponse // holds only the resources that have an error
 	rows                          [][]byte
 	scratch                       []byte
 	defaults                      int // bytes of the resources that have only default settings
 }
 
-// hasOnlyDefaultConfigs reports whether a resource gets an answer with default settings although
+// hasOnlyDefaultConfigs reports whether a resource is described with default settings although
 // nothing is stored about it.
 func hasOnlyDefaultConfigs(im *metadata.Image, r metadata.Resource) bool {
 	return (r.Type == metadata.ResourceGroup || r.Type == metadata.ResourceClientMetrics) && len(im.Configs(r)) == 0

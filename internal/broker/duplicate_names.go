@@ -4,18 +4,19 @@ package broker
 // than once.
 const maxDuplicateBytes = 1 << 20
 
-// duplicateLimiter limits the response to a request that names one resource many times. Kafka answers
-// each mention, so a name of a few bytes multiplies all that is stored under it. Karst does the
-// same up to maxDuplicateBytes, and then omits resources that the response already has. First mentions
-// are always answered, since the cluster's own size bounds them. The zero value is ready to use.
+// duplicateLimiter limits the response to a request that lists one resource many times. Kafka
+// returns a result for each occurrence, so a name of a few bytes is amplified into everything that
+// is stored under it. Karst does the same up to maxDuplicateBytes, and then omits resources that
+// the response already has. The first occurrence always gets a result, because the cluster's own
+// size bounds those. The zero value is ready to use.
 type duplicateLimiter[K comparable] struct {
 	seen        map[K]struct{}
-	isDuplicate bool // the last key was a repeat
+	isDuplicate bool // the last key was a duplicate
 	spent       int
 }
 
-// omit reports whether to leave the resource key out of the response, because it is a repeat beyond
-// the limit.
+// omit reports whether to leave the resource key out of the response, because it is a duplicate
+// beyond the limit.
 func (r *duplicateLimiter[K]) omit(key K) bool {
 	if _, r.isDuplicate = r.seen[key]; !r.isDuplicate {
 		if r.seen == nil {

@@ -9,7 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Each request names one thing 5,000 times. Answered every time, it would take megabytes.
+// Each request lists one resource 5,000 times. With a result for each, the response would take
+// megabytes.
 func TestDuplicateNamesDoNotAmplifyTheResponse(t *testing.T) {
 	const times = 5000
 	w := dial(t, withGroups(t))

@@ -33,7 +33,7 @@ func TestSyncGroupV5RequiresTheProtocol(t *testing.T) {
 	want(t, "v5", ask[*kmsg.SyncGroupResponse](w, 5, req).ErrorCode, 23)
 }
 
-// Kafka takes "" for an instance id, so that all clients that send it in place of null fence each other.
+// Kafka treats "" as an instance id, so all clients that send it instead of null fence each other.
 func TestEmptyInstanceIDMeansADynamicMember(t *testing.T) {
 	w := dial(t, withGroups(t))
 	awaitCoordinator(w, "dynamic")

@@ -23,15 +23,17 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// responseCode returns the code with which a response reports err, and keeps err as its reason.
+// responseCode returns the Kafka error code for err, and attaches err to the call as the reason for
+// that code. It returns 0 if err is nil.
 func responseCode(c *protocol.Call, err error) int16 { return topicResponseCode(c, "", err) }
 
-// topicResponseCode is refuse for an error that concerns one of the request's topics.
+// topicResponseCode is responseCode for an error that concerns one of the request's topics.
 func topicResponseCode(c *protocol.Call, topic string, err error) int16 {
 	return c.ExplainError(topic, codeOf(err), err)
 }
 
-// ErrorRecorder enters the errors of Kafka responses into a ledger.
+// ErrorRecorder classifies the errors in Kafka responses and adds them to the error statistics,
+// which the health checks read.
 type ErrorRecorder struct {
 	ErrorStats *errorstats.Counters
 	Image      func() *metadata.Image
@@ -39,11 +41,12 @@ type ErrorRecorder struct {
 
 // TopicName implements protocol.ServerOptions.TopicName.
 func (h ErrorRecorder) TopicName(id uuid.UUID) string {
-	name, _ := topicNameByID(h.Image(), id) // an unknown id has none
+	name, _ := topicNameByID(h.Image(), id) // an unknown id has no name
 	return name
 }
 
-// Record implements protocol.ServerOptions.OnErrors.
+// Record adds the errors of one response to the statistics. It is the protocol.Server's callback
+// for responses with errors.
 func (h ErrorRecorder) Record(c *protocol.Call, found []protocol.ResponseError) {
 	if c.Identity().Principal == HealthCheckPrincipal {
 		return
@@ -83,33 +86,35 @@ func reasonOf(f protocol.ResponseError) string {
 	return validation.RedactRecord(cmp.Or(f.Reason, kerr.TypedErrorForCode(f.Code).Description))
 }
 
-// minClusterTimeout is the least that a client must wait before a timeout is the cluster's failure.
+// minClusterTimeout is how long a client must have waited for a timeout to count as a failure of
+// the cluster.
 const minClusterTimeout = 2 * time.Second
 
-// effectiveCode returns the code by which a refusal is judged. The code that is sent is chosen for what
-// clients do with it, and may blame the wrong side.
+// effectiveCode returns the code by which an error is classified. The code in the response is
+// chosen for how clients react to it, and may wrongly attribute the failure to the cluster or to
+// the client.
 func (h ErrorRecorder) effectiveCode(c *protocol.Call, f protocol.ResponseError, waited time.Duration) int16 {
 	switch err := f.Err; {
 	case c.Ctx().Err() != nil && waited < minClusterTimeout && errorstats.ClassOf("", errorName(f.Code)).IsClusterFault():
-		return codeNotAttempted // the client has hung up
+		return codeNotAttempted // the client has disconnected
 	case errors.Is(err, errLeaderUnknown):
 		return codeLeaderNotAvailable
 	case f.Code == protocol.CodeClosed:
 		return f.Code
 	case c.Key() == kmsg.InitProducerID.Int16() && errors.As(err, new(*metadata.PreconditionError)):
-		return codeUnknown // the handler has validated the request, so a fixed limit is reached
+		return codeUnknown // the request was valid, so a fixed limit was reached
 	case f.Code == codeNoCoordinator && h.coordinatorTopicMissing(kmsg.Key(c.Key())):
 		return codeNotCoordinator
 	case errors.Is(err, txn.ErrBusy), errors.Is(err, errVerifyLater), errors.As(err, new(*producer.OpenTxnError)):
 		return codeConcurrentTxns
 	case errors.As(err, new(*batch.TooLargeError)): // also for the members that wait for such a write
 		return codeMessageTooLarge
-	case errors.Is(err, share.ErrNoState): // a new group's state follows in a moment
+	case errors.Is(err, share.ErrNoState): // a new group's state is initialized shortly
 		return codeFencedStateEpoch
 	case errors.Is(err, errNoTopicName),
 		errors.As(err, new(*controller.ConfigOperationError)),
 		f.Code == codeRequestTimedOut && waited < minClusterTimeout && hasOwnTimeout(c.Key()),
-		isKctlRequest(c.Key()): // these fail for whatever their caller names, such as a mirror's source
+		isKctlRequest(c.Key()): // these can fail on the caller's input, such as a mirror's source
 		return codeInvalidRequest
 	case err != nil:
 		return codeOf(err)
@@ -117,8 +122,9 @@ func (h ErrorRecorder) effectiveCode(c *protocol.Call, f protocol.ResponseError,
 	return f.Code
 }
 
-// coordinatorTopicMissing reports whether a request is for a coordinator of groups that does not exist
-// yet. Its client has skipped FindCoordinator, which creates the coordinator's topic.
+// coordinatorTopicMissing reports whether a request is for a group or share coordinator whose
+// internal topic does not exist yet. The client has then skipped FindCoordinator, which creates
+// that topic.
 func (h ErrorRecorder) coordinatorTopicMissing(key kmsg.Key) bool {
 	topic := metadata.OffsetsTopic
 	if key >= kmsg.InitializeShareGroupState && key <= kmsg.ReadShareGroupStateSummary || key == kmsg.ShareFetch {
@@ -137,8 +143,8 @@ func hasOwnTimeout(key int16) bool {
 
 func isKctlRequest(key int16) bool { return strings.HasPrefix(permissions[key].name, "Karst") }
 
-// isToolProbe reports whether one of Karst's tools may have sent a request only to learn whether it
-// is refused. These tools tell their users of the refusals that matter.
+// isToolProbe reports whether one of Karst's tools may have sent a request only to find out whether
+// it is rejected. These tools report the relevant errors to their users themselves.
 func isToolProbe(c *protocol.Call, request string) bool {
 	switch info := c.Conn(); {
 	case !isKctlClient(c):

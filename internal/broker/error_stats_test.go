@@ -7,7 +7,8 @@ import (
 	"github.com/karstlog/karst/protocol/errorstats"
 )
 
-// A code that the table of reasons lacks fails `cluster health`, so none may be left out by mistake.
+// A code that is missing from the classification table makes `cluster health` fail, so none may be
+// left out by mistake.
 func TestOnlyListedCodesCountAsClusterFailures(t *testing.T) {
 	want := []int16{
 		codeUnknown, codeLeaderNotAvailable, codeRequestTimedOut, codeLoading, codeNoCoordinator, codeNotEnoughReplicas,

@@ -65,8 +65,9 @@ func txnOffsetCommitCode(err error, version int16) int16 {
 	return code
 }
 
-// heartbeatCode reports success while the coordinator loads: sarama and kafkajs would leave the group otherwise. The
-// member's session starts anew after the load, and its next heartbeat gets the real answer.
+// heartbeatCode reports success while the coordinator loads, because sarama and kafkajs would
+// otherwise leave the group. The member's session restarts after the load, and its next heartbeat
+// gets the real result.
 func heartbeatCode(err error) int16 {
 	code := codeOf(err)
 	if code == codeLoading {

@@ -291,7 +291,7 @@ var errorTable = []errorRow{
 	rowForErrorType[*replica.NotEnoughReplicasError](codeNotEnoughReplicas),
 	rowForErrorType[*replica.NotEnoughReplicasAfterAppendError](codeShrunkAfterAppend),
 	rowForErrorType[*replica.IngestEndingError](codeNotEnoughReplicas), // every client retries it
-	// Only a mirror or a restore that appends copied batches gets these three errors.
+	// Only a mirror or a restore that ingests batches gets these three errors.
 	rowForErrorType[*replica.IngestBacklogError](codeUnknown),
 	rowForErrorType[*replica.NotIngestingError](codeUnknown),
 	rowForErrorType[*commitlog.IngestEpochError](codeUnknown),
@@ -516,7 +516,8 @@ func recordErrors(list []batch.RecordError) []protocol.RecordError {
 	return out
 }
 
-// KctlFailure translates an error for a private request, by the same table as for Kafka's requests.
+// KctlFailure converts an error into the failure of one of kctl's own requests, using the same
+// error table as Kafka's requests.
 func KctlFailure(err error) kctlmsg.Failure {
 	switch {
 	case err == nil:

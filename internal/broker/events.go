@@ -12,21 +12,22 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// EventRecorder writes the changes that users have ordered to the cluster's history. The console and the
-// HTTP API send Kafka requests as their user, so it sees theirs too.
+// EventRecorder writes the changes that users request to the cluster's event history. The console
+// and the HTTP API send Kafka requests on behalf of their user, so their changes are recorded too.
 //
-// The audit log records every attempt. The history records only what has changed, and so reads the
-// response: only that says which entries have succeeded, and what they came to.
+// The audit log records every attempt, whereas the event history records only what has changed.
+// EventRecorder therefore inspects the response, which alone shows which entries succeeded and with
+// what result.
 type EventRecorder struct {
-	Record func(kctlmsg.Event) // must not wait
+	Record func(kctlmsg.Event) // must not block
 
 	commits recentCommits
 }
 
-// eventBuilder adds the changes that a request has made.
+// eventBuilder adds an event to the list for each change that a request has made.
 type eventBuilder func(*eventList, kmsg.Request, kmsg.Response)
 
-// Watch makes the APIs that change something record that.
+// Watch installs an observer that records events on each of the APIs that change something.
 func (ch *EventRecorder) Watch(apis []protocol.API) {
 	all := eventBuilders()
 	for i, api := range apis {
@@ -68,18 +69,21 @@ func (ch *EventRecorder) onAutoCreate(c *protocol.Call) func(topic string) {
 	}
 }
 
-// eventList collects the changes of one request.
+// eventList collects the events of one request.
 type eventList struct {
 	call   *protocol.Call
 	events []kctlmsg.Event
 	head   string // the text of the last event without its details
 }
 
-// eventListPool saves an allocation for the requests that applications send too, such as LeaveGroup.
+// eventListPool saves an allocation for the requests that applications also send, such as
+// LeaveGroup.
 var eventListPool = sync.Pool{New: func() any { return new(eventList) }}
 
-// add notes a change, unless its error code says that it was not made. The details follow the text
-// after a colon. Consecutive changes that differ only in them, as for partitions, become one event.
+// add records an event, unless its error code shows that the change was not made. After a timeout,
+// the event is marked as unconfirmed. The details are appended to the text after a colon.
+// Consecutive events that differ only in their details, such as those for the partitions of one
+// topic, are merged.
 func (l *eventList) add(code int16, e kctlmsg.Event, details string) {
 	const maxText = 1500
 	if e.Unconfirmed = code == codeRequestTimedOut; code != codeNone && !e.Unconfirmed {
@@ -99,7 +103,8 @@ func (l *eventList) add(code int16, e kctlmsg.Event, details string) {
 	l.events = append(l.events, e)
 }
 
-// addIfTimedOut is for an error code that stands in place of all entries of a response.
+// addIfTimedOut handles a top-level error code, which replaces the entries of a response. It adds
+// an unconfirmed event after a timeout, and nothing otherwise.
 func (l *eventList) addIfTimedOut(code int16, e kctlmsg.Event) {
 	if code != codeNone {
 		l.add(code, e, "")
@@ -118,7 +123,8 @@ func topicEvent(name, topic, what string) kctlmsg.Event {
 	return e
 }
 
-// groupEvent is about a group's offsets in a topic, or about the whole group if topic is empty.
+// groupEvent returns an event about a group's offsets in a topic, or about the whole group if topic
+// is empty.
 func groupEvent(name, group, topic, what string) kctlmsg.Event {
 	if topic != "" {
 		what += " in topic " + topic
@@ -128,13 +134,14 @@ func groupEvent(name, group, topic, what string) kctlmsg.Event {
 	return e
 }
 
-// withSettings marks an event that needs the permission to describe settings.
+// withSettings marks an event as visible only to users who may describe settings.
 func withSettings(e kctlmsg.Event) kctlmsg.Event {
 	e.Setting = true
 	return e
 }
 
-// withResources lists further resources that a reader must be allowed to describe to see the details.
+// withResources adds further resources that a user must be allowed to describe in order to see the
+// event's details.
 func withResources(e kctlmsg.Event, t acl.ResourceType, names ...string) kctlmsg.Event {
 	for _, name := range names {
 		e.Names = append(e.Names, kctlmsg.EventResource{Type: int8(t), Name: name})
@@ -145,8 +152,8 @@ func withResources(e kctlmsg.Event, t acl.ResourceType, names ...string) kctlmsg
 // isKctlClient reports whether a call comes from kctl or the console.
 func isKctlClient(c *protocol.Call) bool { return c.Conn().ClientName == "kctl" }
 
-// isAdminTool is isKctlClient, but also accepts the default client id of Java's admin client, which
-// Kafka's tools have.
+// isAdminTool is like isKctlClient, but also accepts the default client id of Java's admin client,
+// which Kafka's tools use.
 func isAdminTool(c *protocol.Call) bool {
 	return isKctlClient(c) || strings.HasPrefix(c.ClientID(), "adminclient-")
 }

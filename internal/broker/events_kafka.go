@@ -148,7 +148,7 @@ func (l *eventList) addSettings(code int16, c controller.ConfigChange, what stri
 		e = groupEvent(name, r.Name, "", what)
 	case r.Type == metadata.ResourceClientMetrics:
 		e = subjectEvent(name, "metrics subscription "+r.Name, what)
-	case r.Name != "": // its settings or its loggers
+	case r.Name != "": // a broker's settings or loggers
 		e = subjectEvent(name, "broker "+r.Name, what)
 	}
 	l.add(code, withSettings(e), auditedSettings(c.Resource.Type, c.Ops))
@@ -216,7 +216,8 @@ func txnMarkerEvents(l *eventList, q *kmsg.WriteTxnMarkersRequest, a *kmsg.Write
 	}
 }
 
-// fenceProducerEvents counts only tools, because every transactional producer starts with this request.
+// fenceProducerEvents records only requests from admin tools, because every transactional producer
+// sends InitProducerId when it starts.
 func fenceProducerEvents(l *eventList, q *kmsg.InitProducerIDRequest, a *kmsg.InitProducerIDResponse) {
 	if q.TransactionalID != nil && q.ProducerID < 0 && a.ProducerEpoch > 0 && isAdminTool(l.call) {
 		e := subjectEvent("transaction-fenced", "a transactional id", "had its producer fenced")

@@ -15,7 +15,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// kctl repeats several of its requests while it waits. Only the one that begins the work counts.
+// addKctlEventBuilders registers the event builders for kctl's requests. kctl repeats several of
+// them while it waits, and only the request that starts the work is recorded.
 func addKctlEventBuilders(all map[int16]eventBuilder) {
 	registerKctl(all, kctlmsg.Drain, drainEvents)
 	registerKctl(all, kctlmsg.Decommission, decommissionEvents)
@@ -47,7 +48,7 @@ func registerKctl[Q, A any](all map[int16]eventBuilder, m kctlmsg.Method[Q, A], 
 	}
 }
 
-// failureCode returns the error code for add.
+// failureCode converts the failure of a kctl request into the error code for add.
 func (l *eventList) failureCode(f kctlmsg.Failure) int16 {
 	switch {
 	case f.Err() == nil:
@@ -113,7 +114,7 @@ func pruneEvents(l *eventList, q kctlmsg.PruneRequest, a kctlmsg.PruneResponse) 
 	if len(q.Paths) == 0 {
 		return
 	}
-	for _, s := range a.Strays { // these are gone even if a later one has failed
+	for _, s := range a.Strays { // deleted even if a later deletion failed
 		l.add(codeNone, topicEvent("topic-strays-deleted", s.Topic, "had stray logs deleted"),
 			fmt.Sprintf("partition %d with %s", s.Partition, humanize.Size(s.Bytes)))
 	}
@@ -155,7 +156,7 @@ func mirrorSettings(settings map[string]string) string {
 	return strings.Join(pairs, ", ")
 }
 
-// addTopics is add with the first few of some topics as the details.
+// addTopics calls add with the first ten topics as the details.
 func (l *eventList) addTopics(f kctlmsg.Failure, e kctlmsg.Event, topics []string) {
 	first := topics[:min(len(topics), 10)]
 	details := strings.Join(first, ", ")
@@ -204,7 +205,8 @@ func claimStoreEvents(l *eventList, q kctlmsg.ClaimStoreRequest, a kctlmsg.Claim
 	}
 }
 
-// withStableID gives the same ID to the events of requests that are repeated with one ticket.
+// withStableID derives the event's ID from the ticket, so that repeated requests with the same
+// ticket produce the same ID.
 func withStableID(ticket string, e kctlmsg.Event) kctlmsg.Event {
 	e.ID = fmt.Sprintf("%.8x", sha256.Sum256([]byte(ticket+e.Text)))
 	return e

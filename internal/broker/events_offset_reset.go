@@ -11,14 +11,15 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Kafka's protocol has no request that resets a group. A tool sends the same OffsetCommit as a
-// consumer that assigns its partitions itself. But such a consumer commits again and again, and its
-// group has usually never had members.
+// This file detects offset resets for the event history. Kafka's protocol has no request that
+// resets a group: a tool sends the same OffsetCommit as a consumer with manually assigned
+// partitions. However, such a consumer commits repeatedly, and its group has usually never had
+// members.
 
-// httpClientID is the client id of the HTTP API, whose commits are those of consumers.
+// httpClientID is the client id of the HTTP API, which commits on behalf of consumers.
 const httpClientID = "karst-http"
 
-// resetIf says when a commit counts as a reset.
+// resetIf returns the condition under which a commit counts as an offset reset.
 func (ch *EventRecorder) resetIf(c *protocol.Call, id string, r *group.Commit) group.ResetCondition {
 	switch {
 	case ch == nil || r.Generation >= 0 || r.MemberID != "" || c.ClientID() == httpClientID:
@@ -33,7 +34,8 @@ func (ch *EventRecorder) resetIf(c *protocol.Call, id string, r *group.Commit) g
 	return group.ResetIfHadMembers
 }
 
-// watchCommit returns the function that takes the coordinator's answer in place of reply.
+// watchCommit wraps reply, the callback for the coordinator's response, so that it records an event
+// if the commit was an offset reset.
 func (ch *EventRecorder) watchCommit(c *protocol.Call, id string, r *group.Commit, reply func(group.Response, error),
 ) func(group.Response, error) {
 	if r.ResetIf = ch.resetIf(c, id, r); r.ResetIf == group.NoReset {
@@ -74,7 +76,8 @@ func describeOffsetChange(partition int32, from, to int64) string {
 	return fmt.Sprintf("partition %d from %d to %d", partition, from, to)
 }
 
-// recentCommits knows which connections have lately committed for a group without being members.
+// recentCommits tracks the connections that have recently committed offsets for a group without
+// being members.
 type recentCommits struct {
 	mu   sync.Mutex
 	last map[committer]time.Time
@@ -98,7 +101,8 @@ func (r *recentCommits) add(c *protocol.Call, group string) {
 	r.last[committerOf(c, group)] = c.Received()
 }
 
-// continuesSeries reports whether a commit continues a series, and then prolongs that.
+// continuesSeries reports whether the connection has recently committed for the same group. If so,
+// it updates the time of the last commit.
 func (r *recentCommits) continuesSeries(c *protocol.Call, group string) bool {
 	const maxGap = 10 * time.Minute
 	key := committerOf(c, group)

@@ -13,12 +13,15 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// A broker that is partitioned from the others keeps an image in which it is still the leader. A
-// client that it refuses asks who leads now, and most clients ask the broker that they are
-// connected to. They would be sent back to that broker for as long as the network partition lasts.
-// So the broker names no leader or coordinator where its own leadership has lapsed, and closes the
-// connection of a client that keeps asking. That client then tries another broker. A deserted
-// broker closes such connections whichever leader they ask for, since any may be outdated.
+// A broker that is partitioned from the others keeps a metadata image in which it is still the
+// leader. A client whose request it rejects refreshes its metadata, and most clients do that on the
+// broker that they are connected to. They would be sent back to that broker for as long as the
+// network partition lasts.
+//
+// So the broker reports no leader or coordinator where its own leadership has expired, and closes
+// the connection of a client that keeps asking. That client then tries another broker. An isolated
+// broker without any confirmed leadership closes such connections whichever leader they ask for,
+// because all of its leader information may be stale.
 
 // disconnectAfter is how long a connection may get responses that withhold a leader before it is
 // closed. A tool that asks once is not affected.
@@ -59,7 +62,8 @@ func hideExpiredLeaderships(set *replica.Set, self metadata.BrokerID, topics []k
 	return found
 }
 
-// hasPartitions tells a client that looks for leaders from a tool that asks about the cluster.
+// hasPartitions reports whether a Metadata response lists any partition. That distinguishes a
+// client that looks for leaders from a tool that only describes the cluster.
 func hasPartitions(topics []kmsg.MetadataResponseTopic) bool {
 	return slices.ContainsFunc(topics, func(t kmsg.MetadataResponseTopic) bool { return len(t.Partitions) > 0 })
 }

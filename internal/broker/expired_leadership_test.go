@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// Nobody replaces the leader, as if the quorum were lost too, so it goes on in the same epoch.
+// No new leader is elected, as if the quorum were lost too, so the leader continues in the same
+// epoch.
 func TestExpiredLeaderFailsPendingWritesAndRecovers(t *testing.T) {
 	testkit.SlowParallel(t)
 	lease := &fakeLease{}

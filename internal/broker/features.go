@@ -7,11 +7,12 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// feature is one of Kafka's features (KIP-584). Its level follows from the cluster level and is not stored.
+// feature is one of Kafka's features (KIP-584). Its level is derived from the cluster level and is
+// not stored.
 type feature struct {
 	name      string
 	min, max  int16
-	finalized int16 // the level in force; 0: off
+	finalized int16 // the level in effect; 0: off
 }
 
 var features = []feature{
@@ -25,8 +26,9 @@ var features = []feature{
 	{name: protocol.FeatureStreamsGroups, max: 1, finalized: 1},
 }
 
-// Features is what ApiVersions says about features. The epoch is the image's index: a client that
-// stays connected across an upgrade accepts new levels only with a higher epoch.
+// Features returns the features for an ApiVersions response. The epoch is the index of the metadata
+// image, because a client that stays connected across an upgrade accepts new levels only with a
+// higher epoch.
 func (b *Broker) Features() protocol.Features {
 	all := protocol.Features{FinalizedEpoch: int64(b.set.Image().Index())}
 	all.Telemetry = b.telemetry.HasSubscriptions()
@@ -39,7 +41,7 @@ func (b *Broker) Features() protocol.Features {
 	return all
 }
 
-// checkFeature returns an error unless level is the feature's level in force.
+// checkFeature returns an error unless level is the feature's current level.
 func checkFeature(name string, level int16) error {
 	i := slices.IndexFunc(features, func(f feature) bool { return f.name == name && f.min <= level && level <= f.max })
 	switch {

@@ -10,10 +10,10 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Old consumers get message sets, which the broker converts in memory. A response reserves the
-// memory for its conversions once, and is charged to its connection from the reply on. While unread
-// responses fill their pool, only small responses are converted. Larger ones are sent without
-// records, and the client asks again.
+// Old consumers get message sets, which the broker down-converts in memory. A response reserves the
+// memory for all its conversions once; after the reply, its size is charged to the connection
+// instead. While unread responses fill their memory pool, only small responses are converted.
+// Larger ones are sent without records, and the client fetches again.
 
 const (
 	// lastDownConvertedVersion is the last Fetch version that needs down-conversion.
@@ -21,7 +21,7 @@ const (
 	// smallConversionBytes is the size up to which a response's batches are down-converted even
 	// while memory is short.
 	smallConversionBytes = 32 << 10
-	// typicalRecordBytes is the largest record that a conversion expects at first.
+	// typicalRecordBytes is the largest record that the initial reservation of a conversion covers.
 	typicalRecordBytes = 1 << 20
 	// codecBytes covers a decoder and an encoder. A Snappy block needs up to snappyRatio times its size.
 	codecBytes  = 6 << 20
@@ -75,9 +75,9 @@ func (f *fetch) endConversion() {
 // convert builds a message set for a request of version 0 to 3, and releases the slice. It returns
 // nil if memory is short.
 //
-// A message set cannot say that offsets have no records. After a slice of markers, or of batches
-// that compaction has emptied, the client would ask for the same offset for ever. So convert reads
-// on until it has a record.
+// A message set cannot express that a range of offsets has no records. After a slice that holds
+// only transaction markers, or batches that compaction has emptied, the client would fetch the same
+// offset indefinitely. So convert keeps reading until it has a record.
 func (f *fetch) convert(it *fetchItem, slice *commitlog.Slice) ([]byte, error) {
 	for {
 		set, next, err := f.convertSlice(it, slice)
@@ -95,7 +95,7 @@ func (f *fetch) convert(it *fetchItem, slice *commitlog.Slice) ([]byte, error) {
 		}
 		*slice, it.res.Slice = it.res.Slice, commitlog.Slice{}
 		f.api.quotas.chargeFetchedBytes(f.call, slice.Len())
-		if slice.Len() > f.converting.raw && f.out.convertedBytes == 0 { // it must not wait while it holds message sets
+		if slice.Len() > f.converting.raw && f.out.convertedBytes == 0 { // never wait for memory while holding message sets
 			f.beginConversion(slice.Len(), typicalRecordBytes)
 		}
 	}
@@ -109,7 +109,7 @@ func (f *fetch) convertSlice(it *fetchItem, slice *commitlog.Slice) (set []byte,
 	if _, large := errors.AsType[*batch.TooLargeError](err); !large || f.converting.recordBytes >= largest {
 		return set, next, err
 	}
-	if f.out.convertedBytes > 0 { // it must not wait while it holds message sets
+	if f.out.convertedBytes > 0 { // never wait for memory while holding message sets
 		return nil, it.from, nil
 	}
 	f.beginConversion(f.converting.raw, largest)

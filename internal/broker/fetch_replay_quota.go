@@ -16,23 +16,24 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// karst.replay.bytes.per.second is a fetch quota on replays: reads of records that must come from
-// the disk; see commitlog.ReplayLimit. All connections share the quota and take turns. A connection gets
-// its next portion of bytes once the rate has covered everything that was sent up to its last
-// portion. The portion goes to those of its partitions that have waited longest, and holds at least
-// one batch, so every partition makes progress.
+// karst.replay.bytes.per.second is a fetch quota on replays, which are reads of records that are
+// not in the page cache; see commitlog.ReplayLimit. All connections share the quota and take turns. A
+// connection gets its next portion of bytes once the rate has covered everything that was sent up
+// to its last portion. The portion goes to those of its partitions that have waited longest, and
+// holds at least one batch, so every partition makes progress.
 //
-// Unlike consumer_byte_rate, this quota concerns only some partitions of a fetch. Those are held
-// back, and the others are served as usual. So it never mutes a connection. It reports a throttle
-// time only to a connection that reads nothing else, because clients pause for that time.
+// Unlike consumer_byte_rate, this quota affects only some partitions of a fetch. Those are held
+// back, and the others are served as usual, so the quota never mutes a connection. It reports a
+// throttle time only to a connection that reads nothing but replays, because clients stop fetching
+// for that time.
 
 const (
-	// maxReplayDelay is the longest that a fetch with held partitions waits, and so the longest
-	// throttle time. A portion is what the rate allows in that time.
+	// maxReplayDelay is the longest that a fetch with held-back partitions waits, and therefore the
+	// longest throttle time. A portion is the number of bytes that the rate allows in that time.
 	maxReplayDelay = 100 * time.Millisecond
-	// shortReplayDelay replaces maxReplayDelay for a fetch that omits the other partitions which its
-	// connection reads. The Java client omits partitions for which it has buffered records, and has
-	// only one fetch in flight.
+	// shortReplayDelay replaces maxReplayDelay for a fetch that omits the other partitions which
+	// its connection reads. The Java client omits partitions for which it has buffered records, and
+	// has only one fetch in flight.
 	shortReplayDelay = 10 * time.Millisecond
 	// growthCreditFactor lets readers catch up despite the replay quota: for each byte appended to
 	// a partition, each of its readers may read this many bytes without being charged.
@@ -52,13 +53,13 @@ const (
 type replayQuota struct {
 	rateLimiter ratelimit.Limiter
 	portion     atomic.Int64 // bytes
-	readers     sync.Map     // *replayer, by the id of its connection
+	readers     sync.Map     // *replayLimiter, by connection id
 	throttled   prometheus.Counter
 }
 
 func newReplayQuota() *replayQuota {
 	return &replayQuota{
-		rateLimiter: ratelimit.Limiter{Burst: 2 * maxReplayDelay}, // covers the fetch's wait and the client's pause
+		rateLimiter: ratelimit.Limiter{Burst: 2 * maxReplayDelay}, // covers the fetch's wait and the client's backoff
 		throttled: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_replay_throttle_seconds_total",
 			Help: "Time that consumers were delayed by the rate limit on reading old records, summed over all connections.",
@@ -78,8 +79,9 @@ func (all *replayQuota) setRate(perSecond int64) {
 	all.rateLimiter.SetRate(float64(perSecond))
 }
 
-// replayLimiter returns the state of the call's connection, or nil if no limit applies. No limit applies
-// to the console and the HTTP API, whose requests share connections and need an answer at once.
+// replayLimiter returns the limiter of the call's connection, or nil if no limit applies. No limit
+// applies to the console and the HTTP API, whose requests share connections and need an immediate
+// response.
 func (q *Quotas) replayLimiter(c *protocol.Call) *replayLimiter {
 	if q == nil || !q.replays.rateLimiter.IsLimited() || c.Relayed() {
 		return nil
@@ -121,10 +123,10 @@ type replayLimiter struct {
 // replayedPartition is the quota state of a partition that a connection reads from the disk, or has
 // read from it.
 type replayedPartition struct {
-	readable  int64     // the partition's counter of bytes at the last read
+	readable  int64     // the partition's readable bytes at the last read
 	credit    int64     // quota-free bytes earned by growth; negative after a larger batch
 	share     int       // bytes that the partition may read in the current turn
-	wanted    int       // bytes wanted by the last read; 0: that read was no replay
+	wanted    int       // bytes wanted by the last read; 0 if that was not a replay
 	from      int64     // the offset of the last read
 	since     time.Time // time of its first replay
 	probedAt  time.Time // the time of the last read
@@ -213,7 +215,7 @@ func (r *replayLimiter) countBytesRead(it *fetchItem, n int) (slowed bool) {
 	return n == 0 && r.now.Sub(p.since) >= recentFetchWindow
 }
 
-// replayOutcome says how the replay quota affects the response to a fetch.
+// replayOutcome describes how the replay quota affects the response to a fetch.
 type replayOutcome struct {
 	served      bool          // the response has counted bytes, so the fetch must not read again
 	held        bool          // a partition is held back
@@ -247,7 +249,7 @@ func (r *replayLimiter) endFetchAttempt() replayOutcome {
 	return o
 }
 
-// read reads one partition of a fetch. A nil replayer limits nothing.
+// read reads one partition of a fetch. A nil replayLimiter limits nothing.
 func (r *replayLimiter) read(it *fetchItem, q replica.ReadRequest) (replica.ReadResult, error) {
 	if r == nil {
 		return it.part.Read(q)

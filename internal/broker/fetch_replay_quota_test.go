@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// fakeLog is a partition with batches of one size, and a reader's place in it.
+// fakeLog is a partition with batches of one size, and a reader's position in it.
 type fakeLog struct {
 	part             *replica.Partition
 	batch            int64
@@ -120,7 +120,7 @@ func TestCachedRecordsDoNotWaitForReplays(t *testing.T) {
 	if warm.longestWait > 10*time.Millisecond || !r.last.held || r.last.onlyReplays {
 		t.Errorf("cached records have waited for %v; %+v", warm.longestWait, r.last)
 	}
-	// The client leaves the cached partition out, first for a moment and then for good.
+	// The client omits the cached partition, first briefly and then permanently.
 	r.logs = r.logs[:4]
 	r.fetch(r.now, time.Millisecond)
 	if r.last.onlyReplays || r.last.maxDelay != shortReplayDelay {

@@ -13,7 +13,7 @@ import (
 type fetchResponse struct {
 	resp           protocol.FetchResponse
 	parts          []protocol.FetchPartitionResult // backing array of the partitions in resp
-	idle           []protocol.IdlePartition        // and of the idle ones
+	idle           []protocol.IdlePartition        // backing array of the idle partitions
 	convertedBytes int                             // bytes produced by down-conversion
 }
 
@@ -85,7 +85,7 @@ func (it *fetchItem) recordSent(f *fetch) bool {
 	return news || changed
 }
 
-// fillPartitionResult writes one partition's part of the answer.
+// fillPartitionResult writes one partition's part of the response.
 func (f *fetch) fillPartitionResult(it *fetchItem, out *protocol.FetchPartitionResult) {
 	if it.err == nil && it.res.Slice.Len() > 0 {
 		f.fillRecords(it, out)
@@ -108,7 +108,7 @@ func (f *fetch) fillPartitionResult(it *fetchItem, out *protocol.FetchPartitionR
 
 func wireAbortedTxns(txns []files.AbortedTxn) []protocol.AbortedTransaction {
 	if len(txns) == 0 {
-		return []protocol.AbortedTransaction{} // empty, not null, to a reader of committed records
+		return []protocol.AbortedTransaction{} // read_committed needs an empty list, not null
 	}
 	list := make([]protocol.AbortedTransaction, len(txns))
 	for i, t := range txns {
@@ -163,7 +163,7 @@ func (f *fetch) openSession(r *protocol.FetchRequest) error {
 	return f.continueSession(r)
 }
 
-// takeRequestPartitions takes the partitions that the request names.
+// takeRequestPartitions fills f.items with the partitions of the request.
 func (f *fetch) takeRequestPartitions(r *protocol.FetchRequest) {
 	for i := range r.Topics {
 		t := &r.Topics[i]
@@ -193,7 +193,7 @@ func (to *fetchPosition) set(p *protocol.FetchPartition) {
 }
 
 // createSession stores the fetch's partitions as a new fetch session. If the session cache has no
-// room, the client goes on with full fetches.
+// room, the client continues with full fetches.
 func (f *fetch) createSession() {
 	targets := make([]fetchTarget, len(f.items))
 	for i := range f.items {
@@ -244,7 +244,8 @@ func (f *fetch) continueSession(r *protocol.FetchRequest) error {
 	return nil
 }
 
-// takeSessionPartitions takes the partitions of the session, in its order.
+// takeSessionPartitions fills f.items with the partitions of the session, in the session's read
+// order.
 func (f *fetch) takeSessionPartitions() {
 	s := f.session
 	s.mu.Lock()
@@ -258,7 +259,7 @@ func (f *fetch) takeSessionPartitions() {
 	})
 }
 
-// topicName names an item's topic, which the request may give by its id.
+// topicName returns the name of an item's topic, which the request may have identified by id.
 func (f *fetch) topicName(it *fetchItem) string {
 	if t, ok := f.api.set.Image().TopicByID(f.topics[it.topic].id); ok {
 		return t.Name

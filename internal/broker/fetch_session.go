@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// fetchKey names a partition in a fetch: by name up to version 12, by id from 13 on. The other one is zero.
+// fetchKey identifies a partition in a fetch: by topic name up to version 12, and by topic id from
+// version 13 on. The unused field is zero.
 type fetchKey struct {
 	name      string
 	id        uuid.UUID
@@ -22,12 +23,13 @@ type fetchTarget struct {
 	fetchPosition
 }
 
-// fetchPosition says from where and how much to read of a partition.
+// fetchPosition holds the offset, the size limit and the leader epochs with which a partition is
+// read.
 type fetchPosition struct {
 	from         int64
 	maxBytes     int32
-	currentEpoch int32 // -1 not given
-	fetchedEpoch int32 // -1 not given
+	currentEpoch int32 // -1 if not given
+	fetchedEpoch int32 // -1 if not given
 }
 
 // topicNameTooLong reports whether the name is longer than any topic's. A session must not keep
@@ -164,7 +166,8 @@ func newSessionCache(slots, maxPartitions int) *sessionCache {
 	return c
 }
 
-// get finds a session; false when it is unknown, was evicted, or the broker restarted.
+// get finds a session. It returns false if the session is unknown, for example after an eviction or
+// a broker restart.
 func (c *sessionCache) get(id int32) (*session, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -172,7 +175,7 @@ func (c *sessionCache) get(id int32) (*session, bool) {
 	return s, ok
 }
 
-// create makes a session for the given partitions, nil when there is no room for it.
+// create creates a session for the given partitions. It returns nil if there is no room for it.
 func (c *sessionCache) create(targets []fetchTarget, byIDs bool, now time.Time) *session {
 	if c.slots <= 0 {
 		return nil
@@ -265,10 +268,11 @@ type sessionUpdate struct {
 	now    time.Time
 }
 
-// update applies an incremental fetch. It reports that no partition is left, in which case the session is over.
+// update applies an incremental fetch. It reports whether no partition is left, in which case the
+// session is closed.
 //
-// Errors: errSessionEpoch, errSessionTopicIDs and errSessionNotFound. The last also means that the session was evicted
-// because the update exceeded the cache's partition limit.
+// Errors: errSessionEpoch, errSessionTopicIDs and errSessionNotFound. The last is also returned if
+// the session was evicted because the update exceeded the cache's partition limit.
 func (c *sessionCache) update(s *session, u sessionUpdate) (over bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -17,7 +17,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// longWait is a max wait that no test sits out.
+// longWait is a max wait that never elapses in a test.
 const longWait = 60_000
 
 func TestFetchReturnsProducedRecords(t *testing.T) {
@@ -377,7 +377,7 @@ func TestTopicDeletionEndsWaitingFetches(t *testing.T) {
 	if got := flatten(byID.receive(idReq).(*kmsg.FetchResponse))[0].ErrorCode; got != codeUnknownTopicID {
 		t.Errorf("by id: error %d", got)
 	}
-	r.topic("t", 1, nil) // again, with another id
+	r.topic("t", 1, nil) // recreated with another id
 	if n := byName.put("t", 0, 1); n != 0 {
 		t.Errorf("the new topic begins at %d", n)
 	}
@@ -386,7 +386,8 @@ func TestTopicDeletionEndsWaitingFetches(t *testing.T) {
 	}
 }
 
-// A session must not go on reading a deleted topic's partition under a name that is another topic now.
+// A session must not keep reading a deleted topic's partition under a name that now belongs to
+// another topic.
 func TestSessionFindsTheRecreatedTopic(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	id := r.topic("t", 1, nil)
@@ -428,7 +429,7 @@ func TestParkedFetchesAreReleasedOnDisconnect(t *testing.T) {
 	r.awaitParked("t", 0, 1)
 	c.conn.Close()
 	r.awaitParked("t", 0, 0)
-	for r.fetch.parked.Load() != 0 { // given back right after
+	for r.fetch.parked.Load() != 0 { // released shortly afterwards
 		time.Sleep(time.Millisecond)
 	}
 }
@@ -586,7 +587,7 @@ func TestClientsAreServedWhenSessionCacheIsFull(t *testing.T) {
 	}
 }
 
-// A fetch in a session is parked on all its partitions, and answers with the one that got records.
+// A fetch in a session is parked on all its partitions, and responds with the one that got records.
 func TestSessionFetchWaits(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 50, nil)
@@ -600,7 +601,7 @@ func TestSessionFetchWaits(t *testing.T) {
 	id := c.ask(req).(*kmsg.FetchResponse).SessionID
 	for epoch := int32(1); epoch < 20; epoch++ {
 		req = fetchReq(11, longWait, 1)
-		if epoch > 1 { // go on behind what the last answer gave
+		if epoch > 1 { // continue after the records of the last response
 			req = fetchReq(11, longWait, 1, from{topic: "t", index: epoch - 1, offset: 1})
 		}
 		req.SessionID, req.SessionEpoch = id, epoch
@@ -621,7 +622,7 @@ func TestParkedFetchDoesNotBlockLaterRequests(t *testing.T) {
 	c := r.dial()
 	fetch, produce := fetchReq(11, longWait, 1, from{topic: "t"}), produceReq(9, -1, part{"t", 0, plainBatch(t, 1)})
 	c.send(fetch)
-	c.send(produce) // on the same connection: it is what the fetch waits for
+	c.send(produce) // same connection; the fetch waits for this record
 	if got := flatten(c.receive(fetch).(*kmsg.FetchResponse)); len(got[0].RecordBatches) == 0 {
 		t.Error("the fetch came back empty")
 	}
@@ -630,7 +631,7 @@ func TestParkedFetchDoesNotBlockLaterRequests(t *testing.T) {
 	}
 }
 
-// Producers and consumers at the same time: every consumer sees every byte once, in order.
+// With concurrent producers and consumers, every consumer sees every byte once, in order.
 func TestConcurrentConsumersReadEveryRecordInOrder(t *testing.T) {
 	const producers, consumers, rounds = 3, 3, 150
 	r := newTestBroker(t, brokerOptions{})

@@ -21,10 +21,11 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// serveClients gives a node of a cell a group coordinator and a port for clients, and connects to it.
+// serveClients gives a node a group coordinator and a client port, and connects to it.
 func (n *testNode) serveClients() *client { return n.serveClientsWith(nil) }
 
-// serveClientsWith also gives new partitions offsets, unless syncImage is nil.
+// serveClientsWith is like serveClients, but the coordinator also initializes offsets for new
+// partitions, unless syncImage is nil.
 func (n *testNode) serveClientsWith(syncImage func(context.Context) error) *client {
 	t := n.c.t
 	sub, im := n.c.subscribe(), n.c.image()

@@ -60,12 +60,12 @@ func (h *groupAPI) apis() []protocol.API {
 	}
 }
 
-// maxGroupBody is the largest JoinGroup or SyncGroup body. It is high because the leader sends every member's assignment.
-// Data too large to store is refused.
+// maxGroupBody is the largest JoinGroup or SyncGroup body. It is high because the leader sends
+// every member's assignment. Data that is too large to store is rejected.
 const maxGroupBody = 16 << 20
 
-// admitMember checks that the caller may be a member of the group. Every broker refuses the empty id, which has no
-// coordinator. changes are the details for Guard.checkAppChange.
+// admitMember checks that the caller may be a member of the group. Every broker rejects the empty
+// group id, which has no coordinator. changes are the audit details for Authorizer.checkAppChange.
 func (h *groupAPI) admitMember(c *protocol.Call, id string, changes ...string) error {
 	if err := h.authz.checkAppChange(c, acl.Read, acl.Group, id, changes...); err != nil || id != "" {
 		return err
@@ -120,7 +120,7 @@ func EnsureGroupTopic(admin Admin, conf config.Groups) {
 	})
 }
 
-// sendToCoordinator passes a request to the group. done receives the answer or the error.
+// sendToCoordinator passes a request to the group. done receives the response or the error.
 func (h *groupAPI) sendToCoordinator(id string, r group.Request, done coordinator.ReplyFunc) {
 	h.ensureOffsetsTopic()
 	h.groups.Call(id, r, done)

@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// withGroups starts a broker on which groups come together at once.
+// withGroups starts a broker on which groups form without an initial rebalance delay.
 func withGroups(t *testing.T, opts ...karsttest.Option) *karsttest.Broker {
 	t.Helper()
 	return karsttest.Start(t, append([]karsttest.Option{
@@ -28,7 +28,7 @@ func withGroups(t *testing.T, opts ...karsttest.Option) *karsttest.Broker {
 	}, opts...)...)
 }
 
-// awaitCoordinator asks for a group's coordinator until it is there and loaded.
+// awaitCoordinator waits until a group's coordinator exists and has loaded.
 func awaitCoordinator(w *wire, id string) {
 	w.t.Helper()
 	find := kmsg.NewPtrFindCoordinatorRequest()
@@ -287,7 +287,7 @@ func joinReq(id, member string, instance *string) *kmsg.JoinGroupRequest {
 	return req
 }
 
-// joinAlone makes a group with one member, who has its assignment.
+// joinAlone creates a group with one member, and completes that member's assignment.
 func joinAlone(w *wire, v int16, id string, instance *string) *groupMember {
 	w.t.Helper()
 	m := &groupMember{w: w, group: id, instance: instance}
@@ -444,7 +444,8 @@ func TestGroupsAreDescribedListedAndDeleted(t *testing.T) {
 	}
 }
 
-// Nobody coordinates a group without a name, so that the refusal comes from every broker: here from those that coordinate none.
+// A group with an empty id has no coordinator, so every broker must reject it, including those that
+// coordinate no group.
 func TestEmptyGroupIDIsRejectedByEveryBroker(t *testing.T) {
 	for what, code := range map[string]func(w *wire) int16{
 		"join": func(w *wire) int16 { return ask[*kmsg.JoinGroupResponse](w, 5, joinReq("", "", nil)).ErrorCode },
@@ -537,7 +538,7 @@ func share(ctx context.Context, t *testing.T, b *karsttest.Broker, balancer kgo.
 	wg.Wait()
 }
 
-// What a group has read stays read, over a restart of its coordinator.
+// A group's committed offsets survive a restart of its coordinator.
 func TestGroupResumesAfterCoordinatorRestart(t *testing.T) {
 	testkit.Slow(t)
 	b := withGroups(t, karsttest.OnDisk(t.TempDir()))

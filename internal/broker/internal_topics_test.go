@@ -51,7 +51,8 @@ func TestClientsCannotDestroyCommittedOffsets(t *testing.T) {
 	} {
 		want(t, fmt.Sprint(kind, " cleanup.policy"), alter(w, offsetsTopic, op(kind, "cleanup.policy", value)).ErrorCode, 40)
 	}
-	// The policy stays, or the next change would be refused.
+	// The topic must get the compact cleanup policy, or later changes to its settings would be
+	// rejected.
 	replace := kmsg.NewPtrAlterConfigsRequest()
 	replace.Resources = []kmsg.AlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: offsetsTopic}}
 	want(t, "AlterConfigs without the policy", ask[*kmsg.AlterConfigsResponse](w, 2, replace).Resources[0].ErrorCode, 0)

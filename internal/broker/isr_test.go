@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// TestReportedISRAndELRAccountForFencedBrokers: of an ISR whose last member is gone clients see nobody, and that one as eligible, as Kafka
-// has it; fenced brokers are offline.
+// If the broker of the last ISR member is down, clients see an empty ISR and that replica as
+// eligible, as in Kafka. Replicas on fenced brokers are reported as offline.
 func TestReportedISRAndELRAccountForFencedBrokers(t *testing.T) {
 	im := metadata.Empty()
 	for id := metadata.BrokerID(1); id <= 3; id++ {

@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// fakeLease is a lease whose broker hears a controller unless it is deaf. The controller
-// confirms it only if told to.
+// fakeLease is a lease whose broker is in contact with a controller unless isolated is set. The
+// controller renews the lease only if confirms is set.
 type fakeLease struct {
 	mu                 sync.Mutex
 	resumed, confirmed time.Time
@@ -53,7 +53,8 @@ func (l *fakeLease) Renew(time.Time) {
 	})
 }
 
-// clusterWithPausedLeader has a leader of topic t that has just been paused, and that no follower reaches.
+// clusterWithPausedLeader returns a cluster in which the leader of topic t has just resumed from a
+// process pause, and no follower can reach it.
 func clusterWithPausedLeader(t *testing.T) *testCluster {
 	t.Helper()
 	lease := &fakeLease{}
@@ -62,7 +63,7 @@ func clusterWithPausedLeader(t *testing.T) *testCluster {
 	c.topic(coordinator.Topic, nil, 1, 2)
 	c.mustCommit(1, "t", 1)
 	c.isolate(1, true)
-	// Later than any fetch that is still on its way.
+	// The resume time is later than any fetch that is still in flight.
 	lease.with(func() { lease.resumed = time.Now().Add(100 * time.Millisecond) })
 	return c
 }
@@ -76,7 +77,7 @@ func produced(resp kmsg.Response) kmsg.ProduceResponseTopicPartition {
 	return resp.(*kmsg.ProduceResponse).Topics[0].Partitions[0]
 }
 
-// The controller never answers, as if the quorum were lost.
+// The controller never responds, as if the quorum were lost.
 func TestRequestsWaitInOrderForAPausedLeader(t *testing.T) {
 	c := clusterWithPausedLeader(t)
 	producer, consumer, member := c.nodes[1].serveClients(), c.nodes[1].serveClients(), c.nodes[1].serveClients()

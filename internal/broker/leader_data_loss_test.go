@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 )
 
-// clusterWithTruncatedLeader commits ten records on three brokers. Then, while nobody leads, broker 1 loses six of them and stays in the ISR.
+// clusterWithTruncatedLeader commits ten records on three brokers. Then, while the partition has no
+// leader, broker 1 loses six of them and stays in the ISR.
 func clusterWithTruncatedLeader(t *testing.T) (c *testCluster, committed []byte) {
 	c = newTestCluster(t, 3, clusterOptions{})
 	c.topic("t", map[string]string{"min.insync.replicas": "2"}, 1, 2, 3)

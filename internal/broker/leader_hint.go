@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// leaderHint tells clients who leads when this broker does not (KIP-951), so that they need not ask for metadata.
+// leaderHint adds the current leader to a response when this broker is not the leader (KIP-951),
+// which saves the client a Metadata request.
 type leaderHint struct{ set *replica.Set }
 
 // leader returns the leader hint for err, or nil if err is not a leadership error or the partition has no leader.

@@ -8,7 +8,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A move is accepted when directory and partition are there; the log's own directory calls a move off.
+// A move is accepted if the directory and the partition exist. A move to the log's current
+// directory cancels an ongoing move.
 func TestAlterReplicaLogDirs(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID()}},

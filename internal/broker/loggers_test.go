@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// TestLogLevelChangesAtRunTime: the root logger is described and set; what cannot be done with it is refused.
+// The root logger's level can be described and set. Unsupported operations are rejected.
 func TestLogLevelChangesAtRunTime(t *testing.T) {
 	level := &slog.LevelVar{}
 	a := &adminAPI{id: 1, level: level}

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// occupy claims all of a pool, in place of other clients.
+// occupy reserves all memory of a pool, to simulate other clients.
 func occupy(t *testing.T, p *memory.Pool) *memory.Reservation {
 	reservation := p.Force(int(p.Size()))
 	t.Cleanup(reservation.Release)

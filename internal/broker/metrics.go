@@ -8,7 +8,8 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 )
 
-// metrics counts what only the handlers know. Bytes and records of topics are counted by package replica.
+// metrics holds the counters that only the handlers can maintain. Package replica counts the bytes
+// and records of topics.
 type metrics struct {
 	produceErrors *prometheus.CounterVec
 	fetchErrors   *prometheus.CounterVec
@@ -81,8 +82,8 @@ func (m *metrics) produceFailed(p *replica.Partition, code int16) {
 	countError(m.produceErrors, p, code)
 }
 
-// countError counts a refused request for a partition. A topic that does not exist gets no time
-// series of its own, because clients could then create any number of series.
+// countError counts a partition-level error. A topic that does not exist gets no time series of its
+// own, because clients could then create any number of series.
 func countError(counter *prometheus.CounterVec, p *replica.Partition, code int16) {
 	counter.WithLabelValues(topicOf(p), strconv.Itoa(int(code))).Inc()
 }

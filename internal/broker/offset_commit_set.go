@@ -35,7 +35,7 @@ func (s *commitSet) authorizedTopicName(c *protocol.Call, topic string, id [16]b
 	return topic, s.authz.check(c, acl.Read, acl.Topic, topic)
 }
 
-// reserve makes room for n more offsets, within a bound, since they may all be refused.
+// reserve makes room for n more offsets. The amount is capped, because all of them may be rejected.
 func (s *commitSet) reserve(n int) {
 	n = min(n, 1024)
 	s.at, s.offsets = slices.Grow(s.at, n), slices.Grow(s.offsets, n)

@@ -217,7 +217,7 @@ func TestOffsetForLeaderEpochAPI(t *testing.T) {
 			req.Topics = append(req.Topics, rt)
 			got := c.ask(req).(*kmsg.OffsetForLeaderEpochResponse).Topics[0].Partitions[0]
 			if version == 0 {
-				got.LeaderEpoch = q.epoch // not in the answer
+				got.LeaderEpoch = q.epoch // not in the response
 			}
 			if got.ErrorCode != q.code || got.LeaderEpoch != q.epoch || got.EndOffset != q.end {
 				t.Errorf("v%d %+v: error %d, %d ends at %d", version, q, got.ErrorCode, got.LeaderEpoch, got.EndOffset)

@@ -19,9 +19,9 @@ type apiPermissions struct {
 type permissionSet map[acl.ResourceType]acl.Operation
 
 // permissions has a row for every API on a client listener. Each handler enforces its own row,
-// because every API reports a refusal in its own way; TestPermissionsOfEveryAPI verifies that at every version.
-// From 10000 on, Guard.KctlAPIs enforces the permission on the cluster. A comment amends the row
-// below it.
+// because every API reports a denial in its own way; TestPermissionsOfEveryAPI verifies that at
+// every version. For keys from 10000 on, Authorizer.KctlAPIs enforces the permission on the
+// cluster. A comment in the table applies to the row below it.
 var permissions = map[int16]apiPermissions{
 	0: {"Produce", permissionSet{acl.Topic: acl.Write, acl.TransactionalID: acl.Write}},
 	1: {"Fetch", permissionSet{acl.Topic: acl.Read}},
@@ -62,7 +62,7 @@ var permissions = map[int16]apiPermissions{
 	// cluster.
 	32: {"DescribeConfigs", permissionSet{acl.Topic: acl.DescribeConfigs}},
 	// For the settings of a group or a broker, the operation is checked on the group or the
-	// cluster. Ordering dead letters also needs Write on their topic.
+	// cluster. Configuring a dead-letter topic also needs Write on that topic.
 	33: {"AlterConfigs", permissionSet{acl.Topic: acl.AlterConfigs}},
 	34: {"AlterReplicaLogDirs", permissionSet{acl.Cluster: acl.Alter}},
 	35: {"DescribeLogDirs", permissionSet{acl.Cluster: acl.Describe}},
@@ -79,7 +79,7 @@ var permissions = map[int16]apiPermissions{
 	42: {"DeleteGroups", permissionSet{acl.Group: acl.Delete}},
 	43: {"ElectLeaders", permissionSet{acl.Cluster: acl.Alter}},
 	// For the settings of a group or a broker, the operation is checked on the group or the
-	// cluster. Ordering dead letters also needs Write on their topic.
+	// cluster. Configuring a dead-letter topic also needs Write on that topic.
 	44: {"IncrementalAlterConfigs", permissionSet{acl.Topic: acl.AlterConfigs}},
 	45: {"AlterPartitionReassignments", permissionSet{acl.Cluster: acl.Alter}},
 	46: {"ListPartitionReassignments", permissionSet{acl.Cluster: acl.Describe}},
@@ -182,8 +182,8 @@ func mustHavePermissions(key int16) permissionSet {
 	return row.needs
 }
 
-// RequestName turns an API's label in the metrics into its name in the audit log. The two differ
-// for Karst's own requests, whose labels are numbers.
+// RequestName converts an API's label in the metrics into its name in the audit log. The two differ
+// for kctl's own requests, whose labels are numbers.
 func RequestName(label string) string {
 	key, err := strconv.ParseInt(strings.TrimPrefix(label, "Private"), 10, 16)
 	if err != nil {

@@ -24,7 +24,8 @@ var recordKafkaCodes = flag.String("record-rights", "",
 
 const kafkaCodesFile = "testdata/kafka-refusals.tsv"
 
-// kafkaDefects are recorded in place of the cases that Kafka 4.4 answers with an internal error or not at all.
+// kafkaDefects are recorded in place of the cases in which Kafka 4.4 returns an internal error or
+// no response.
 var kafkaDefects = map[string]string{
 	"DescribeUserScramCredentials, no rights":           "ErrorCode=31",
 	"DescribeUserScramCredentials, no Describe Cluster": "ErrorCode=31",
@@ -34,8 +35,9 @@ var kafkaDefects = map[string]string{
 
 var authorizationCode = regexp.MustCompile(`ErrorCode=(29|30|31|53|65)\b`)
 
-// TestPermissionsOfEveryAPI sends every advertised API at every version. With no rights, with a missing topic, and with all rights of
-// the API's row but one, the error codes must be where Apache Kafka puts them. With the row's rights nothing is refused.
+// TestPermissionsOfEveryAPI sends every advertised API at every version. With no permissions, with
+// a missing topic, and with all but one of the permissions in the API's row, the error codes must
+// appear where Apache Kafka puts them. With all permissions of the row, nothing is denied.
 func TestPermissionsOfEveryAPI(t *testing.T) {
 	var s *securedBroker
 	kafka := map[string]string{}
@@ -48,7 +50,7 @@ func TestPermissionsOfEveryAPI(t *testing.T) {
 	awaitCoordinator(s.admin, "g")
 	for _, api := range ask[*kmsg.ApiVersionsResponse](s.admin, 0, kmsg.NewPtrApiVersionsRequest()).ApiKeys {
 		name, needs := broker.PermissionsOf(api.ApiKey)
-		if name == "" || strings.HasPrefix(name, "Sasl") { // ApiVersions and the login precede authorization
+		if name == "" || strings.HasPrefix(name, "Sasl") { // ApiVersions and SASL precede authorization
 			continue
 		}
 		for _, c := range permissionCases(needs) {
@@ -104,7 +106,7 @@ func permissionCases(needs map[acl.ResourceType]acl.Operation) []permissionCase 
 	return append(cases, permissionCase{name: "its rights", topic: "t", granted: needed, complete: true})
 }
 
-// codes sends a sample request as alice and lists the answer's error codes with their paths.
+// codes sends a sample request as alice and lists the response's error codes with their paths.
 func (s *securedBroker) codes(key, version int16, topic string) string {
 	id := s.ensureTopic("t")
 	if topic != "t" {
@@ -128,7 +130,7 @@ func (s *securedBroker) codes(key, version int16, topic string) string {
 	return strings.Join(found, " ")
 }
 
-// awaitACLs waits for Apache Kafka, which answers a change before it is in force.
+// awaitACLs waits for Apache Kafka, which acknowledges an ACL change before it is in effect.
 func (s *securedBroker) awaitACLs() {
 	if *recordKafkaCodes != "" {
 		time.Sleep(200 * time.Millisecond)

@@ -7,9 +7,10 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// A small batch can decompress to gigabytes, and its header does not say so. While the pool for
-// validation is busy, a small batch is therefore tried in a pool of its own, with a low limit. If
-// it fails there, it queues with the large batches and is validated again.
+// A small batch can decompress to gigabytes, and its header does not reveal that. While the
+// validation memory pool is busy, a small batch is therefore first validated in a separate pool,
+// with a low decompression limit. If it fails there, it queues with the large batches and is
+// validated again.
 const (
 	smallBatchBytes        = 64 << 10
 	smallDecompressedBytes = 1 << 20

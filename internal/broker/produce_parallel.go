@@ -7,10 +7,10 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// One connection is served by one goroutine, so one producer could use only one core. A request that
-// turns out to be slow, because it is large or compressed or the kernel must find memory for it,
-// therefore shares its remaining partitions with idle cores. The handler returns once all of them
-// are appended, so each partition keeps the order of the requests.
+// Each connection is served by one goroutine, which would limit a producer to one core. A request
+// that turns out to be slow, because it is large or compressed or the kernel must allocate memory
+// for it, therefore appends its remaining partitions in parallel on idle cores. The handler returns
+// only when all of them are appended, so each partition keeps the order of the requests.
 const (
 	// A request gets one helper goroutine for each helperWork of remaining work, estimated from its
 	// progress in the first slowAfter. Less work would not pay for waking a thread.
@@ -69,7 +69,7 @@ func (p *produce) appendRemainingPartitions(r *protocol.ProduceRequest, of *prod
 	p.wakes.Fire()
 }
 
-// appendNextPartition takes the next partition of a request, if there is one.
+// appendNextPartition appends the next partition of a request. It returns false if none is left.
 func (p *produce) appendNextPartition(r *protocol.ProduceRequest, of *produce) bool {
 	i := int(of.nextWait.Add(1)) - 1
 	if i >= len(of.waits) {

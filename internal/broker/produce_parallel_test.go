@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// In each request the first write is slow, and the next two end only if they run side by side.
+// In each request the first write is slow, and the next two finish only if they run concurrently.
 func TestSlowProduceAppendsInParallelAndPreservesOrder(t *testing.T) {
 	if runtime.GOMAXPROCS(0) < 2 {
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))

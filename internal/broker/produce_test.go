@@ -169,7 +169,7 @@ func TestAcksZeroGetsNoResponse(t *testing.T) {
 	r.topic("t", 1, nil)
 	c := r.dial()
 	c.send(produceReq(9, 0, part{"t", 0, plainBatch(t, 1)}))
-	if n := c.put("t", 0, 1); n != 1 { // the next answer belongs to the next request
+	if n := c.put("t", 0, 1); n != 1 { // the next response belongs to the next request
 		t.Errorf("base offset %d, want 1", n)
 	}
 	c.send(produceReq(9, 0, part{"nobody", 0, plainBatch(t, 1)}))
@@ -239,8 +239,8 @@ func TestLogAppendTime(t *testing.T) {
 	}
 }
 
-// With karst.durability=fsync an answer waits for the sync; requests behind it are appended meanwhile, and all answers
-// leave in order.
+// With karst.durability=fsync, a response waits for the sync. Later requests are appended
+// meanwhile, and all responses are sent in order.
 func TestFsyncDurabilityRespondsAfterTheSync(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{sync: true})
 	r.topic("t", 1, map[string]string{"karst.durability": "fsync"})
@@ -264,7 +264,7 @@ func TestProduceTimeoutReportsTheBaseOffset(t *testing.T) {
 	r.topic("fast", 1, nil)
 	c := r.dial()
 	c.put("fast", 0, 1)
-	for range 3 { // the reused request must not remember
+	for range 3 { // the pooled request must not keep state
 		req := produceReq(9, -1, part{"t", 0, plainBatch(t, 1)}, part{"t", 1, plainBatch(t, 1)}, part{"fast", 0, plainBatch(t, 1)})
 		req.TimeoutMillis = 20
 		resp := c.ask(req).(*kmsg.ProduceResponse)
@@ -310,7 +310,8 @@ func TestNotLeaderErrorIncludesLeaderHint(t *testing.T) {
 	}
 }
 
-// A failed sync takes the directory, and all that is in it, offline: a retriable error, and nothing acknowledged.
+// A failed sync takes the log directory and all its partitions offline. The client gets a retriable
+// error, and nothing is acknowledged.
 func TestFailedSyncIsAStorageError(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{sync: true, faulty: true})
 	r.topic("t", 2, map[string]string{"karst.durability": "fsync"})

@@ -55,7 +55,7 @@ func (p *produce) verifyTxns(r *protocol.ProduceRequest) {
 				continue
 			}
 			part, err := p.writablePartition(t, t.Partitions[j].Index)
-			if err != nil { // appendAll repeats the lookup and reports the error
+			if err != nil { // findPartitions repeats the lookup and reports the error
 				continue
 			}
 			p.addTxnCheck(txnCheck{verifier: p.api.txns, id: r.TransactionalID, part: part, producer: producerOf(records)})

@@ -10,8 +10,8 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// TestTxnReverificationKeepsOtherPartitionsResults: of a request for two partitions, one is asked about again, since its log went on.
-// What the other is written with stays as it was.
+// In a request for two partitions, one is verified again because its log has changed. The
+// verification result of the other must stay the same.
 func TestTxnReverificationKeepsOtherPartitionsResults(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 2, nil)

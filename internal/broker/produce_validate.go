@@ -12,13 +12,15 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// Produce can refuse a partition in four places, listed by precedence:
-//  1. writablePartition and checkDuplicate: ACLs, acks, and unknown, internal, copied or repeated partitions.
+// Produce can reject a partition in four places, listed by precedence:
+//  1. writablePartition and checkDuplicate: ACLs, acks, and partitions that are unknown, internal,
+//     duplicated or being filled by a mirror or a restore.
 //  2. validateRecords, through batch.Admit: size, CRC, format, timestamps, keys and schemas.
 //  3. verifyTxns: the partition is not in the producer's transaction, or the producer is fenced.
 //  4. replica.Partition.Append: leadership, min.insync.replicas, sequence numbers and the disk.
 //
-// With acks=all, the wait for replication can still fail after the append. errorTable maps each error to its Kafka code.
+// With acks=all, the wait for replication can still fail after the append. errorTable maps each
+// error to its Kafka code.
 
 // writablePartition returns the local replica of a partition, or the reason why the request may not write to it.
 func (p *produce) writablePartition(t *protocol.ProduceTopic, partition int32) (*replica.Partition, error) {
@@ -50,7 +52,7 @@ func (p *produce) writablePartition(t *protocol.ProduceTopic, partition int32) (
 	return part, err
 }
 
-// checkDuplicate refuses a partition that already appeared in the request.
+// checkDuplicate rejects a partition that already appeared in the request.
 func (p *produce) checkDuplicate(part *replica.Partition) error {
 	if _, twice := p.seen[part]; twice {
 		return errDuplicatePartition
@@ -85,7 +87,7 @@ func (p *produce) validateMessageSet(part *replica.Partition, records []byte) (b
 	return a, err
 }
 
-// checkTransaction refuses transactional batches outside of a transactional producer's request.
+// checkTransaction rejects a transactional batch in a request without a transactional id.
 func checkTransaction(r *protocol.ProduceRequest, records []byte) error {
 	if transactional(records) && !r.HasTransactionalID {
 		return errTransactionalBatch
@@ -99,7 +101,8 @@ func transactional(records []byte) bool {
 	return len(b) >= batch.HeaderSize && b.Magic() == 2 && b.Transactional()
 }
 
-// setPartitionError writes an error into a result. part is nil when the partition was not found.
+// setPartitionError writes an error into a partition's result. part is nil if the partition was not
+// found.
 func (p *produce) setPartitionError(err error, part *replica.Partition, out *protocol.ProducePartitionResult) {
 	code := produceCode(err, p.call.Version())
 	p.api.metrics.produceFailed(part, code)

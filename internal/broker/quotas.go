@@ -21,9 +21,11 @@ import (
 )
 
 const (
-	// maxRejectionDelay is how long a connection over its address's quota is held before the reset, which slows reconnects.
+	// maxRejectionDelay is how long a connection over its address's quota is held before it is
+	// reset, which slows down reconnects.
 	maxRejectionDelay = time.Second
-	// maxAdmissionDelay bounds the queue behind max.connection.creation.rate; clients give up after this long.
+	// maxAdmissionDelay bounds how long a connection waits for max.connection.creation.rate;
+	// clients time out after this long.
 	maxAdmissionDelay = 30 * time.Second
 	// maxControlCharge caps the handler time of requests that may wait for the metadata log, since waiting costs no CPU.
 	maxControlCharge = 2 * time.Millisecond
@@ -105,7 +107,8 @@ func (q *Quotas) throttle(c *protocol.Call, k quota.Kind, d time.Duration) {
 	}
 }
 
-// Admit refuses a connection over its address's quota, and delays one over the rate of its listener or of the broker.
+// Admit rejects a connection that exceeds its address's quota, and delays one that exceeds the
+// connection rate of its listener or of the broker.
 func (q *Quotas) Admit(ctx context.Context, listener string, host netip.Addr) bool {
 	if limit, ok := q.rules().ForHost(host); ok && !q.admitConnection(ctx, limit, 0) {
 		return false
@@ -142,7 +145,7 @@ func (q *Quotas) Begin(c *protocol.Call) (timed bool) {
 	}
 	switch kmsg.Key(c.Key()) {
 	case kmsg.ApiVersions, kmsg.SASLHandshake, kmsg.SASLAuthenticate:
-		return false // before the login all clients are one user, so one of them could block the others
+		return false // unauthenticated clients share one user, so one could block the others
 	case kmsg.Produce:
 		delay, _ := q.charge(c, quota.Produce, float64(c.Size()))
 		q.throttle(c, quota.Produce, delay)
@@ -162,8 +165,8 @@ func (q *Quotas) RecordHandlerTime(c *protocol.Call, d time.Duration) {
 	q.charge(c, quota.Request, 100*d.Seconds())
 }
 
-// fetchAllowance lowers the size limit of a fetch to the client's quota. A throttled fetch must be answered at once and
-// without records.
+// fetchAllowance lowers the size limit of a fetch to the client's quota. A throttled fetch must get
+// an immediate response without records.
 func (q *Quotas) fetchAllowance(c *protocol.Call, maxBytes int) (allowed int, throttled bool) {
 	limit, ok := q.limit(c, quota.Fetch)
 	if !ok {
@@ -184,7 +187,7 @@ func (q *Quotas) chargeFetchedBytes(c *protocol.Call, bytes int) {
 type mutationQuota struct {
 	quotas   *Quotas
 	call     *protocol.Call
-	strict   bool // the version can report a refusal; older ones are served and then throttled
+	strict   bool // the version can report a rejection; older ones are served and then throttled
 	rejected bool
 	reserved map[string]float64 // by topic
 }

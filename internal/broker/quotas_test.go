@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// The rates in these tests are so low that the speed of the machine does not matter. A throttled connection is not read
-// for minutes, so the next step takes a new one.
+// The rates in these tests are so low that the speed of the machine does not matter. A throttled
+// connection is muted for minutes, so the next step opens a new one.
 
 // quotaEntry sets a quota, or removes it if the value is 0. In "user=ann client-id" the client id is the default.
 func quotaEntry(entity, key string, value float64) (e kmsg.AlterClientQuotasRequestEntry) {

@@ -35,14 +35,15 @@ func TestFollowerReopensALostFetchSession(t *testing.T) {
 	c.mustCommit(1, "t", 1)
 	for range 5 {
 		for id := metadata.BrokerID(2); id <= 3; id++ {
-			c.nodes[1].set.OpenFollowerSession(replica.Follower{Broker: id}).Close() // ends the one that was there
+			c.nodes[1].set.OpenFollowerSession(replica.Follower{Broker: id}).Close() // closes the existing session
 		}
-		c.mustCommit(1, "t", 1) // both have it
+		c.mustCommit(1, "t", 1) // both followers have the record
 	}
 	c.untilEqual("t")
 }
 
-// Small and large batches change lanes all the time, and the connections break with records in flight.
+// Small and large batches keep alternating between the lanes, and the connections break with
+// records in flight.
 func TestInFlightRecordsArriveInOrderAcrossDisconnects(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxWait: time.Hour, MaxBytes: 100_000}})
 	c.topic("t", map[string]string{"min.insync.replicas": "3"}, 1, 2, 3)
@@ -62,7 +63,7 @@ func TestInFlightRecordsArriveInOrderAcrossDisconnects(t *testing.T) {
 	c.untilEqual("t")
 }
 
-// gauge reads a metric of a broker about another one; -1: there is none.
+// gauge reads a broker's metric about another broker. It returns -1 if there is no such series.
 func (n *testNode) gauge(name string, of metadata.BrokerID) float64 {
 	n.c.t.Helper()
 	families, err := n.counts.Gather()
@@ -119,7 +120,7 @@ func TestFollowerTruncatesDivergentRecords(t *testing.T) {
 	c.mustCommit(1, "t", 10)
 	c.untilEqual("t")
 	c.isolate(1, true)
-	lost, err := c.append(1, "t", 7) // reaches nobody
+	lost, err := c.append(1, "t", 7) // not replicated
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -228,7 +229,8 @@ func TestFollowerBelowLeaderLogStartRestartsThere(t *testing.T) {
 	}
 }
 
-// With karst.durability=fsync nothing is committed that is not on the disks of all in sync.
+// With karst.durability=fsync, a record is committed only once it is on the disks of all in-sync
+// replicas.
 func TestFsyncIsAwaitedOnEveryReplica(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", map[string]string{"karst.durability": "fsync"}, 1, 2, 3)
@@ -289,7 +291,7 @@ func TestRecreatedTopicReplicatesNoOldRecords(t *testing.T) {
 		if l, _ := c.nodes[3].dirs.Get(tp("t")); l.End() != int64(1+i) {
 			t.Fatalf("round %d: log end %d", i, l.End())
 		}
-		if i%2 == 0 { // records that may still be on their way
+		if i%2 == 0 { // records that may still be in flight
 			if _, err := c.append(1, "t", 1); err != nil {
 				t.Fatal(err)
 			}
@@ -298,7 +300,8 @@ func TestRecreatedTopicReplicatesNoOldRecords(t *testing.T) {
 	}
 }
 
-// A follower that comes back has its log up to the checkpointed high watermark and beyond, and the cluster goes on.
+// A restarted follower keeps its log up to the checkpointed high watermark and beyond, and
+// replication resumes from there.
 func TestRestartedFollowerResumesAtItsLogEnd(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", nil, 1, 2, 3)
@@ -318,13 +321,13 @@ func TestRestartedFollowerResumesAtItsLogEnd(t *testing.T) {
 	c.untilEqual("t")
 }
 
-// ListOffsets never shows a high watermark going back (KIP-207).
+// The high watermark that ListOffsets reports never decreases (KIP-207).
 func TestNewLeaderWithholdsHighWatermarkBelowEpochStart(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", nil, 1, 2, 3)
 	c.mustCommit(1, "t", 10)
 	c.untilEqual("t")
-	c.isolate(2, true) // nobody can fetch from it: its high watermark stays where the last leader told it
+	c.isolate(2, true) // without fetches, its high watermark stays at the old leader's last value
 	c.isolate(1, true)
 	if _, err := c.append(1, "t", 1); err != nil { // on the leader only; the others do not know whether 10 is committed
 		t.Fatal(err)
@@ -345,7 +348,8 @@ func TestNewLeaderWithholdsHighWatermarkBelowEpochStart(t *testing.T) {
 	})
 }
 
-// A leader that finds its log damaged leaves the lead to one that is not, and gets what it lacks from there.
+// A leader that finds its log corrupt resigns in favor of a healthy replica, and fetches the
+// missing records from it.
 func TestLeaderWithCorruptLogResignsAndIsRebuilt(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", map[string]string{"min.insync.replicas": "2"}, 1, 2, 3)
@@ -377,11 +381,12 @@ func TestLeaderWithCorruptLogResignsAndIsRebuilt(t *testing.T) {
 	c.untilEqual("t")
 }
 
-// A replica that is being added is slowed by the quotas of either side; those in sync are not.
+// A replica that is being added is throttled by the replication quota of either side; in-sync
+// replicas are not.
 func TestThrottledReplicaWaitsAndTheOthersDoNot(t *testing.T) {
 	testkit.Slow(t)
 	for _, side := range []string{"leader", "follower"} {
-		// The first fetch is never delayed, so it must not be able to bring everything.
+		// The first fetch is never delayed, so it must be too small to return the whole log.
 		c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxBytes: 1}})
 		c.topic("t", map[string]string{side + ".replication.throttled.replicas": "*"}, 1, 2)
 		for range 20 {
@@ -404,7 +409,8 @@ func TestThrottledReplicaWaitsAndTheOthersDoNot(t *testing.T) {
 	}
 }
 
-// Consumers are sent to a follower in their rack, which answers up to what it knows to be committed.
+// Consumers are sent to a follower in their rack, which serves records up to its own high
+// watermark.
 func TestConsumersReadInTheirRack(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour, racks: true})
 	c.topic("t", nil, 1, 2, 3)
@@ -451,7 +457,7 @@ func TestConsumersReadInTheirRack(t *testing.T) {
 	w.Unpark()
 }
 
-// Records that are not committed go to registered replicas in their present start, and to nobody else.
+// Uncommitted records are sent only to registered replicas with their current broker epoch.
 func TestUncommittedRecordsGoToReplicasOnly(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	id := c.topic("t", nil, 1, 2)

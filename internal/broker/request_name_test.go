@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// The audit log, the metrics under Kafka's names and Kafka's tools call an API the same.
+// An API has the same name in the audit log, in the Kafka-compatible metrics and in Kafka's tools.
 func TestAPINamesMatchKafka(t *testing.T) {
 	for key, row := range permissions {
 		if got := protocol.KafkaName(kmsg.NameForKey(key)); key <= kmsg.MaxKey && got != row.name {

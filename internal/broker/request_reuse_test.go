@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit/reuse"
 )
 
-// The handlers of Produce and Fetch copy a request into pooled state, and answer from there.
+// The handlers of Produce and Fetch copy a request into pooled state, and build the response from
+// it.
 
 func TestPooledProduceLeaksNoState(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
@@ -50,7 +51,8 @@ func TestPooledFetchLeaksNoState(t *testing.T) {
 	}, c.jsonRequester)
 }
 
-// jsonRequester gives each response as JSON, in which a null list differs from an empty one.
+// jsonRequester returns a function that sends a request and returns the response as JSON, in which
+// a null list differs from an empty one.
 func (c *client) jsonRequester() func(kmsg.Request) (string, error) {
 	reuse.EmptyPools()
 	return func(req kmsg.Request) (string, error) {

@@ -1,6 +1,7 @@
 package broker
 
-// resize returns s with length n, reusing its memory if that suffices. The elements are to be overwritten.
+// resize returns s with length n, reusing its memory if that suffices. The caller must overwrite
+// the elements.
 func resize[T any](s []T, n int) []T {
 	if cap(s) < n {
 		return make([]T, n)
@@ -8,7 +9,8 @@ func resize[T any](s []T, n int) []T {
 	return s[:n]
 }
 
-// clearSlice returns s without elements, for reuse. Its array no longer holds on to what they did.
+// clearSlice returns s with length 0, for reuse. It zeroes the elements first, so that what they
+// reference can be garbage collected.
 func clearSlice[T any](s []T) []T {
 	clear(s)
 	return s[:0]

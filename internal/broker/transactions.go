@@ -35,7 +35,7 @@ type txnAPI struct {
 	ensureOffsetsTopic func()       // starts creating __consumer_offsets
 
 	logger   *slog.Logger
-	loggedAt atomic.Int64 // Unix second in which a refused timeout was last logged
+	loggedAt atomic.Int64 // Unix second in which a rejected timeout was last logged
 }
 
 func newTxnAPI(o Options, verify *atomic.Bool) *txnAPI {
@@ -102,8 +102,8 @@ type txnVerifier struct {
 
 // addOrVerify makes sure that partitions are in a producer's open transaction. If begin is set, it
 // adds them to the transaction (transaction version 2); otherwise it only verifies that they were
-// added. It then ends the producer's earlier transactions in those partitions, if their markers
-// were lost in a power failure. Each result is nil or an error of package txn or its coordinator.
+// added. It then ends the producer's earlier transactions in those partitions, if a power loss has
+// destroyed their markers. Each result is nil or an error of package txn or its coordinator.
 func (g txnVerifier) addOrVerify(ctx context.Context, id string, p txn.Producer, at []metadata.TxnPartition, begin bool) []error {
 	errs := make([]error, len(at))
 	switch {
@@ -126,8 +126,9 @@ func (g txnVerifier) isOpen(id string, p txn.Producer, at metadata.TxnPartition,
 	return guard.First >= 0 && guard.Epoch == p.Epoch && g.txns.ContinuesOpenTxn(id, p, at, guard)
 }
 
-// txnVerifyError translates a failed verification for the producer. Versions that predate an error get one that makes the client
-// retry or abort (KIP-890, ReplicaManager.maybeSendPartitionsToTransactionCoordinator).
+// txnVerifyError translates a failed verification into the error for the producer. Versions that
+// predate an error get one that makes the client retry or abort (KIP-890,
+// ReplicaManager.maybeSendPartitionsToTransactionCoordinator).
 func txnVerifyError(err error, version int16) error {
 	switch {
 	case errors.Is(err, txn.ErrFenced):

@@ -84,7 +84,8 @@ func (p *producer) write(version int16, partition int32, value string) int16 {
 	return code
 }
 
-// end ends the transaction; from version 5 on the producer goes on with what it is told.
+// end commits or aborts the transaction. From version 5 on, the producer continues with the id and
+// epoch in the response.
 func (p *producer) end(version int16, commit bool) int16 {
 	req := kmsg.NewPtrEndTxnRequest()
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Commit = p.id, p.pid, p.epoch, commit
@@ -95,7 +96,8 @@ func (p *producer) end(version int16, commit bool) int16 {
 	return r.ErrorCode
 }
 
-// committed reads t at read_committed up to its stable end, once all of its partitions are stable to the end.
+// committed waits until no partition of t has an open transaction, and then reads the topic with
+// read_committed.
 func committed(t *testing.T, b *karsttest.Broker, partitions int) []string {
 	t.Helper()
 	w := dial(t, b)
@@ -173,7 +175,7 @@ func TestTransactionVersion1(t *testing.T) {
 	want(t, "commit", p.end(4, true), 0)
 	want(t, "commit again", p.end(4, true), 0)
 	want(t, "abort after it", p.end(4, false), 48)
-	late := int16(19) // "try again", while the markers are on their way
+	late := int16(19) // a retriable error while the markers are in flight
 	testkit.Eventually(t, "an answer to a late write", func() bool {
 		late = p.write(9, 1, "no")
 		return late != 19
@@ -247,8 +249,9 @@ func TestNewProducerFencesTheOldOne(t *testing.T) {
 	}
 }
 
-// TestTransactionsSurviveARestartAtEachStep restarts the broker behind each step of a transaction. What was decided stands, what
-// was not is aborted by its timeout; nothing is ever half there.
+// TestTransactionsSurviveARestartAtEachStep restarts the broker after each step of a transaction. A
+// decided transaction keeps its outcome, and an undecided one is aborted at its timeout. No
+// transaction is ever partly visible.
 func TestTransactionsSurviveARestartAtEachStep(t *testing.T) {
 	steps := []struct {
 		name string
@@ -285,7 +288,7 @@ func TestTransactionsSurviveARestartAtEachStep(t *testing.T) {
 	}
 }
 
-// TestTransactionalProducerCreatesTheOffsetsTopic: the topic of the groups is made for a producer, too.
+// __consumer_offsets is also created when a transactional producer is the first client to need it.
 func TestTransactionalProducerCreatesTheOffsetsTopic(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1), karsttest.Setting("offsets.topic.num.partitions", "1"))
 	p := newTxnProducer(dial(t, b), "x")
@@ -294,7 +297,7 @@ func TestTransactionalProducerCreatesTheOffsetsTopic(t *testing.T) {
 	testkit.Eventually(t, "the offsets to be in the transaction", func() bool { return ask[*kmsg.AddOffsetsToTxnResponse](p.wire, 3, req).ErrorCode == 0 })
 }
 
-// TestTimedOutTransactionIsAborted: its producer finds out, and may go on with a new epoch.
+// The producer of a timed-out transaction gets an error, and may continue with a new epoch.
 func TestTimedOutTransactionIsAborted(t *testing.T) {
 	// The broker looks for timeouts only after a restart, so that it cannot abort the transaction
 	// before its first record is written.
@@ -322,7 +325,8 @@ func TestTimedOutTransactionIsAborted(t *testing.T) {
 	}
 }
 
-// TestMarkerEndsTransactionDespiteHigherEpochInLog: a marker is not refused for ever because of a higher epoch in the log.
+// A marker must not be rejected indefinitely because another client wrote to the log with a higher
+// epoch.
 func TestMarkerEndsTransactionDespiteHigherEpochInLog(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1))
 	p := newTxnProducer(dial(t, b), "x")
@@ -451,8 +455,9 @@ func copyRecords(ctx context.Context, b *karsttest.Broker, id string) error {
 	}
 }
 
-// transaction.partition.verification.enable: a batch of a partition that is not in the open transaction is refused, unless
-// nobody asks. The setting is changed while the broker runs.
+// With transaction.partition.verification.enable, a batch for a partition that is not in the open
+// transaction is rejected. Without it, the batch is accepted. The setting is changed while the
+// broker runs.
 func TestVerificationOfTransactionsIsSwitchedOff(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 2))
 	p := newTxnProducer(dial(t, b), "x")

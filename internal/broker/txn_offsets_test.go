@@ -38,7 +38,8 @@ func (p *producer) offsets(version int16, group string, offset int64, change fun
 	return ps[0].ErrorCode
 }
 
-// seenOffsets are the offsets of partitions 0 and 1, or the code that both have.
+// seenOffsets returns the committed offsets of partitions 0 and 1, or the error code that both
+// have.
 func seenOffsets(w *wire, group string, stable bool) ([]int64, int16) {
 	w.t.Helper()
 	req := kmsg.NewPtrOffsetFetchRequest()
@@ -51,8 +52,9 @@ func seenOffsets(w *wire, group string, stable bool) ([]int64, int16) {
 	return []int64{ps[0].Offset, ps[1].Offset}, ps[0].ErrorCode
 }
 
-// TestTransactionalOffsetsCommitAtomically: until it is decided nobody is given them, and who asks for stable ones has to come again; then
-// all of them count, or none, whatever the protocol's version, and if the broker was restarted meanwhile (KIP-98, KIP-447).
+// Until a transaction is decided, its offsets are invisible, and a client that requires stable
+// offsets must retry. Then all of them take effect, or none. That holds in every protocol version,
+// and across a broker restart (KIP-98, KIP-447).
 func TestTransactionalOffsetsCommitAtomically(t *testing.T) {
 	b := withGroups(t, karsttest.OnDisk(t.TempDir()))
 	w := dial(t, b)
@@ -103,8 +105,8 @@ func TestTransactionalOffsetsCommitAtomically(t *testing.T) {
 	}
 }
 
-// TestZombieCommitsNothingInATransaction: a member of an old generation, or none, is refused (KIP-447), and a producer that
-// was replaced.
+// A transactional commit is rejected if it comes from an unknown member or one of an old generation
+// (KIP-447), or from a fenced producer.
 func TestZombieCommitsNothingInATransaction(t *testing.T) {
 	b := withGroups(t)
 	w := dial(t, b)
@@ -134,7 +136,8 @@ func TestZombieCommitsNothingInATransaction(t *testing.T) {
 	})
 }
 
-// The record that stands later in the log wins, whenever its transaction commits. Compaction keeps the same one.
+// The offset that is later in the log wins, regardless of when the transaction commits. Compaction
+// keeps the same record.
 func TestLaterCommitWinsOverAnEarlierTransaction(t *testing.T) {
 	b := withGroups(t, karsttest.OnDisk(t.TempDir()))
 	w := dial(t, b)

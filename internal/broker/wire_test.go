@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// wire is a bare connection: it sends requests in the version they name and reads the answers.
+// wire is a raw connection. It sends each request in the version that the request specifies, and
+// reads the responses.
 type wire struct {
 	t    testing.TB
 	conn net.Conn
@@ -45,7 +46,7 @@ func (w *wire) send(req kmsg.Request) {
 	}
 }
 
-// receive reads the answer to req into its kind of response.
+// receive reads and decodes the response to req.
 func (w *wire) receive(req kmsg.Request) kmsg.Response {
 	w.t.Helper()
 	var size [4]byte
@@ -68,7 +69,7 @@ func (w *wire) receive(req kmsg.Request) kmsg.Response {
 	return resp
 }
 
-// ask sends a request in the given version and returns the answer.
+// ask sends a request in the given version and returns the response.
 func ask[R kmsg.Response](w *wire, version int16, req kmsg.Request) R {
 	w.t.Helper()
 	req.SetVersion(version)

@@ -10,19 +10,23 @@ import (
 	"github.com/karstlog/karst/internal/util/running"
 )
 
-// What is measured only for groups whose consumers have gone.
+// This file has the measurements that apply only to absent groups: groups that have had consumers,
+// and have no members now.
 
 const (
-	// clockSlack is how far a producer's clock may be ahead for its timestamps to count.
+	// clockSlack is how far a producer's clock may be ahead before its timestamps are ignored.
 	clockSlack = time.Minute
-	// maxSuccessorGap is the longest time between the end of one group and the start of its successor.
+	// maxSuccessorGap is the longest time between the end of one group and the start of the group
+	// that replaces it.
 	maxSuccessorGap = 5 * time.Minute
-	// expiryHorizon is how far ahead the expiry of offsets is announced. It outlasts a weekend.
+	// expiryHorizon is how far in advance the expiration of offsets is reported. It is longer than
+	// a weekend.
 	expiryHorizon = 3 * 24 * time.Hour
 )
 
-// queueTailProbes asks for the last record of each partition of a topic, which shows whether
-// records still arrive, also to a new coordinator. The last offset may hold a transaction marker.
+// queueTailProbes queues probes for the last record of each partition of a topic. Their timestamps
+// show whether records are still arriving, even to a new coordinator that has no earlier
+// measurements. It probes the last two offsets, because the last one may hold a transaction marker.
 func (s *lagMeasurement) queueTailProbes(t *metadata.Topic) {
 	if s.tails[t] != nil {
 		return
@@ -47,11 +51,12 @@ func (s *lagMeasurement) lastArrivalMs(t *metadata.Topic) (newest int64) {
 	return newest
 }
 
-// absenceTracker is what the measurements have shown since a group's consumers left. Unlike the records'
-// timestamps it cannot be wrong, but a new coordinator lacks it.
+// absenceTracker detects from successive measurements whether records have arrived since a group's
+// consumers left. Unlike record timestamps, the measurements cannot be wrong, but a new coordinator
+// does not have them.
 type absenceTracker struct {
 	leftMs    int64
-	end, atMs int64 // the sum of the log ends at the last measurement, and its time
+	end, atMs int64 // the sum of the log end offsets at the last measurement, and its time
 	arrivalMs int64
 }
 
@@ -67,8 +72,9 @@ func (a *absenceTracker) observe(o *observation, nowMs int64) {
 	}
 }
 
-// expiringOffsets returns the milliseconds that are left to those offsets of a group without members
-// that expire soon. With a short retention, that is in its second half.
+// expiringOffsets returns the remaining milliseconds for each offset of a group without members
+// that expires soon. "Soon" means within expiryHorizon, or within half of the retention if that is
+// shorter.
 func expiringOffsets(g *group.Group, term group.RetentionPolicy, retention time.Duration,
 ) (expiring map[group.TopicPartition]int64) {
 	if g.MemberCount() > 0 {
@@ -87,11 +93,12 @@ func expiringOffsets(g *group.Group, term group.RetentionPolicy, retention time.
 	return expiring
 }
 
-// generatedPart matches a UUID, a hash or a time in a group id.
+// generatedPart matches a UUID, a hash or a timestamp in a group id.
 var generatedPart = lazyregexp.New(`[0-9a-f-]{8,}|[0-9]{5,}`)
 
-// markReplaced finds the groups of applications that take a new group id at each start: when such a
-// group's consumers left, another group began whose id differs only in a generated part.
+// markReplaced marks the abandoned groups of applications that generate a new group id whenever
+// they start. A group counts as replaced if, when its consumers left, another group began whose id
+// differs only in a generated part.
 func markReplaced(groups []Group) {
 	gone := func(g Group) bool {
 		return !g.Progress.LeftOut && !g.Progress.Replaced && g.Members == 0 && g.Progress.Activity.ExpectedToReturn()

@@ -17,17 +17,25 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Reasons why a broker does not report.
+// Reasons why a broker does not send its report.
 var (
 	errFenced      = errors.New("the broker is fenced")
 	errUnreachable = errors.New("the broker is unreachable")
 	errStarting    = errors.New("the broker is starting")
 )
 
-// call is a request that the read model sends to a broker. Bodies are in gob, which decodes large
-// reports much faster than JSON. Gob matches fields by name: the types in these calls may gain
-// fields, but a field keeps its name and type. These calls are released and keep their format; new
-// calls between brokers go in cluster/wire.
+// call is a request that the cluster view sends to a broker. Bodies are encoded in gob, which
+// decodes large reports much faster than JSON.
+//
+// Gob matches struct fields by their Go names, ignores tags, and silently skips a field that the
+// receiver does not know. Never rename an exported field, or change its type, if it is reachable
+// from report, GroupDetail, leaderLogStats, historyQuery or envelope: during a rolling upgrade,
+// other brokers would read it as zero. This includes the fields of other packages' types, such as
+// kctlmsg.Node, kctlmsg.GroupProgress and replica.TopicStats, and the names of embedded types,
+// which are field names too. Fields may be added.
+//
+// These calls have been released and keep their format. New calls between brokers go in
+// cluster/wire.
 type call[Q, A any] struct {
 	method  kctlmsg.Method[[]byte, []byte]
 	timeout time.Duration
@@ -116,7 +124,7 @@ func (c call[Q, A]) send(ctx context.Context, to peer, q Q) (a A, err error) {
 // peer is another broker.
 type peer struct{ conn kctlmsg.Requester }
 
-// peer returns another broker, or the reason why it cannot respond.
+// peer returns a client for another broker, or the reason why that broker cannot respond.
 func (m *Service) peer(ctx context.Context, id metadata.BrokerID) (peer, error) {
 	if b, ok := m.o.Set.Image().Broker(id); !ok || b.Fenced {
 		return peer{}, errFenced
@@ -127,8 +135,8 @@ func (m *Service) peer(ctx context.Context, id metadata.BrokerID) (peer, error) 
 	return peer{m.o.Peer(id)}, nil
 }
 
-// Request implements kctlmsg.Requester. It retries once, because an idle connection may have
-// outlived the peer's process.
+// Request implements kctlmsg.Requester. It retries once, because the peer may have restarted while
+// the connection was idle.
 func (p peer) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	resp, err := p.conn.Request(ctx, req)
 	if err != nil && ctx.Err() == nil {
@@ -142,15 +150,15 @@ func (p peer) Call(ctx context.Context, _ metadata.BrokerID, req kmsg.Request) (
 	return p.Request(ctx, req)
 }
 
-// failures says why brokers did not answer.
+// failures holds the error of each broker that did not respond.
 type failures map[metadata.BrokerID]error
 
-// broadcast sends the request to all brokers at once.
+// broadcast sends the request to all brokers concurrently.
 func (c call[Q, A]) broadcast(ctx context.Context, m *Service, im *metadata.Image, q Q) (map[metadata.BrokerID]A, failures) {
 	return forEachBroker(im, func(b *metadata.Broker) (A, error) { return c.ask(ctx, m, b.ID, q) })
 }
 
-// forEachBroker calls a function for all brokers at once.
+// forEachBroker calls ask for all brokers concurrently, and collects the responses and the errors.
 func forEachBroker[A any](im *metadata.Image, ask func(*metadata.Broker) (A, error)) (map[metadata.BrokerID]A, failures) {
 	responses, failed := map[metadata.BrokerID]A{}, failures{}
 	var mu sync.Mutex

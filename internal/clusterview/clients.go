@@ -14,17 +14,17 @@ import (
 )
 
 const (
-	// maxClientText bounds the names that a client chooses.
+	// maxClientText limits the length of the strings that a client chooses, such as its client id.
 	maxClientText = 256
 	// clientListTTL is how long a list of clients stays in memory after it was built. It exceeds
-	// maxRecent, so that a page which refreshes itself does not wait for a new list.
+	// maxRecent, so that a page which refreshes automatically does not wait for a new list.
 	clientListTTL = 30 * time.Second
 )
 
-// ClientList has the clients of all brokers. It is shared: do not modify it.
+// ClientList lists the clients of all brokers. It is shared: do not modify it.
 type ClientList struct {
 	At         time.Time
-	Clients    []Client // by client id
+	Clients    []Client // sorted by client id
 	Unreported []int32  // the brokers whose clients are missing
 }
 

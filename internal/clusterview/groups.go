@@ -54,10 +54,10 @@ func (m *Service) serveGroup(ctx context.Context, id string) (*GroupDetail, erro
 	return d, nil
 }
 
-// measureLocalGroups measures those of some groups that this broker coordinates, a few at a time. It
-// returns them without their Positions, and the ids of the others.
+// measureLocalGroups measures, in batches, those of the given groups that this broker coordinates.
+// It returns them without their Positions, and the ids of the other groups.
 func (m *Service) measureLocalGroups(ctx context.Context, ids []string) (own []*Group, others []string) {
-	const batchCost = 2000 // so that even a busy leader answers all probes within stepTimeout
+	const batchCost = 2000 // so that even a busy leader responds to all probes within stepTimeout
 	for im := m.o.Set.Image(); len(ids) > 0 && ctx.Err() == nil; {
 		var batch []*groupState
 		for cost := 0; len(ids) > 0 && cost < batchCost; ids = ids[1:] {
@@ -92,11 +92,11 @@ type groupState struct {
 	probes          [][]*probe        // for each entry of Topics, by partition
 	subscribed      []string
 	missed          map[string]kctlmsg.MissedRecords // by topic
-	expiring        map[group.TopicPartition]int64   // milliseconds until the offsets that expire soon do so
+	expiring        map[group.TopicPartition]int64   // milliseconds left, for the offsets that expire soon
 	oldEpochOffsets []group.CommittedOffset          // committed under an earlier leader, whose log may have been longer
 
 	sharePartitions []share.PartitionOffset                  // of a share group, whose offsets are stored elsewhere
-	shareStates     map[group.TopicPartition]coordinator.Lag // its stored states
+	shareStates     map[group.TopicPartition]coordinator.Lag // the stored state of each share partition
 	unreadable      bool                                     // the share state could not be read
 }
 
@@ -109,7 +109,8 @@ func (m *Service) unmeasuredGroup(g *group.Group) Group {
 	}
 }
 
-// addMissed counts a loss in a topic, unless it is dismissed.
+// addMissed counts records of a topic that were deleted before the group read them, unless a user
+// has dismissed that loss.
 func (s *groupState) addMissed(topic string, loss kctlmsg.MissedRecords) {
 	if loss.Records == 0 {
 		return
@@ -194,7 +195,7 @@ func (m *Service) readGroup(g *group.Group, im *metadata.Image, members []Member
 	return s
 }
 
-// setCommitted replaces the group's offset in a partition of one of its Topics.
+// setCommitted sets the group's committed offset in a partition of one of its Topics.
 func (g *Group) setCommitted(topic string, partition int32, offset int64) {
 	byName := func(t TopicLag, name string) int { return cmp.Compare(t.Topic, name) }
 	if i, ok := slices.BinarySearchFunc(g.Topics, topic, byName); ok {

@@ -27,7 +27,8 @@ func (s Series) key() history.Key {
 
 func minuteOf(t time.Time) int32 { return int32(t.Unix() / 60) }
 
-// largeHistoryAge lets the history of a large cluster use the view of the last examination.
+// largeHistoryAge is the maximum age of the view that the history records in a large cluster. It
+// lets the history reuse the view of the last health check.
 const largeHistoryAge = 35 * time.Second
 
 func (m *Service) runHistoryLoop(ctx context.Context) {
@@ -42,12 +43,12 @@ func (m *Service) runHistoryLoop(ctx context.Context) {
 	}
 }
 
-// RecordHistory adds a view to the history. Run does so every minute.
+// RecordHistory adds a view to the history. Run calls it every minute.
 func (m *Service) RecordHistory(minute time.Time, v *View) {
 	m.history.mu.Lock()
 	defer m.history.mu.Unlock()
 	m.history.store.Record(minuteOf(minute), historyValues(int32(m.o.ID), m.history.last, v))
-	// The next minute needs only the counters of traffic.
+	// The next call needs only the traffic counters.
 	m.history.last = &View{At: v.At, reports: map[metadata.BrokerID]*report{}}
 	for id, r := range v.reports {
 		m.history.last.reports[id] = &report{Topics: r.Topics}
@@ -101,8 +102,8 @@ type historyQuery struct {
 	Series         []Series
 }
 
-// serveHistory answers another broker's request for history. A series is empty if this broker has
-// none of its points.
+// serveHistory responds to a broker's request for history. A series is empty if this broker has
+// none of its data points.
 func (m *Service) serveHistory(_ context.Context, q historyQuery) ([][]Count, error) {
 	m.history.mu.Lock()
 	defer m.history.mu.Unlock()
@@ -118,8 +119,9 @@ func (m *Service) serveHistory(_ context.Context, q historyQuery) ([][]Count, er
 	return all, nil
 }
 
-// History returns the last points of some series, for at most a day. It asks all brokers, because a
-// broker that recorded a series earlier still holds the points from that time.
+// History returns the latest data points of the given series, for at most a day. It queries all
+// brokers, because a series can change owners, and each former owner still holds the data points
+// that it recorded.
 func (m *Service) History(ctx context.Context, span time.Duration, series ...Series) History {
 	n := int32(min(max(span/time.Minute, 1), history.Minutes))
 	q := historyQuery{First: minuteOf(time.Now()) - n + 1, Minutes: n, Series: series}

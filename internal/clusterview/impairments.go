@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// DescribeImpairments joins the controller's verdict with the metadata. It leaves out the brokers
-// that are simply down, and their links.
+// DescribeImpairments combines the impairments that the controller has detected with the metadata.
+// It omits the brokers that are simply down, and their links.
 func DescribeImpairments(s impairment.State, im *metadata.Image, now time.Time) *kctlmsg.Impairments {
 	out := &kctlmsg.Impairments{NamedOnly: s.ReportOnly}
 	serves := func(id metadata.BrokerID) bool {
@@ -42,7 +42,8 @@ func DescribeImpairments(s impairment.State, im *metadata.Image, now time.Time) 
 	return out
 }
 
-// blamedEnd returns the end whose cause explains a bad link best. A disk explains none.
+// blamedEnd returns the broker whose own impairment best explains an impaired link, or
+// kctlmsg.NeitherBroker. A disk problem never explains one.
 func blamedEnd(l impairment.Link, causes map[metadata.BrokerID]impairment.Cause) int32 {
 	for _, cause := range []impairment.Cause{impairment.Unreachable, impairment.PacketLoss, impairment.MetadataBehind, impairment.CPUStarved} {
 		switch cause {
@@ -78,7 +79,7 @@ var (
 			"by the controller.", "broker", "cause")
 )
 
-// impairmentGauges reports a verdict.
+// impairmentGauges exports the impaired brokers and links as gauges.
 func impairmentGauges(s impairment.State, im *metadata.Image, gauge func(*prometheus.Desc, float64, ...string)) {
 	ofLinks := []impairment.Cause{impairment.Unreachable, impairment.PacketLoss}
 	ofBrokers := []impairment.Cause{

@@ -16,7 +16,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// threeBrokers has a partition that broker 1 leads, and one that broker 2 leads.
+// threeBrokers returns metadata with one partition that broker 1 leads, and one that broker 2
+// leads.
 func threeBrokers(t *testing.T) *metadata.Image {
 	im := viewOf(t, 0).Image
 	for _, c := range []metadata.Command{
@@ -31,7 +32,7 @@ func threeBrokers(t *testing.T) *metadata.Image {
 	return im
 }
 
-// A leader that has lapsed, or cannot reach its ISR, fails `cluster health`.
+// A leader whose leadership has expired, or that cannot reach its ISR, fails `cluster health`.
 func TestImpairedLinksReportCauseAndBlockedPartitions(t *testing.T) {
 	got := DescribeImpairments(impairment.State{
 		Brokers: []impairment.Broker{{ID: 1, Cause: impairment.SlowDisk}, {ID: 3, Cause: impairment.Unreachable}},

@@ -21,22 +21,23 @@ import (
 const (
 	// stepTimeout bounds each step of a measurement that asks other brokers.
 	stepTimeout = 2 * time.Second
-	// probeBatch is the most records that one request asks a leader about. It is small because the
-	// leader reads them from disk, and the request shares a connection with heartbeats.
+	// probeBatch is the maximum number of probes in one request to a leader. It is small because
+	// the leader reads the records from disk, and the request shares a connection with heartbeats.
 	probeBatch = 256
-	// maxDirectTopics is the most topics for which a request for log end offsets reads the logs by
-	// itself. Larger requests share one read of all logs.
+	// maxDirectTopics is the maximum number of topics for which a request for log end offsets reads
+	// the logs directly. In a large cluster, requests with more topics share one read of all logs.
 	maxDirectTopics = 20
-	// sharedReadDelay is how long a shared read of log end offsets is delayed, so that it can serve the
-	// other group coordinators' requests too.
+	// sharedReadDelay is how long a shared read of log end offsets is delayed, so that it can also
+	// serve the requests of the other group coordinators.
 	sharedReadDelay = 60 * time.Millisecond
 )
 
 // leaderLogStats holds the statistics of the leaders' logs, by topic and partition.
 type leaderLogStats map[uuid.UUID][]replica.LogStats
 
-// serveLogEnds reads the log ends at some time after the request has arrived. For a view of a large
-// cluster, all coordinators ask for most topics at about the same time, and share one reading.
+// serveLogEnds returns log end offsets that were read after the request arrived. For a view of a
+// large cluster, all coordinators request most topics at about the same time, so they share one
+// read.
 func (m *Service) serveLogEnds(ctx context.Context, topics []uuid.UUID) (leaderLogStats, error) {
 	led, im := make(leaderLogStats, len(topics)), m.o.Set.Image()
 	if len(topics) > maxDirectTopics && im.PartitionCount() >= largeClusterPartitions {
@@ -94,7 +95,8 @@ func (s *lagMeasurement) leaderLogs(t *metadata.Topic) []*replica.LogStats {
 	return logs
 }
 
-// probeKey is the offset from which a group reads a partition, under one leader.
+// probeKey identifies a probe: the offset from which a group reads a partition, in one leader
+// epoch.
 type probeKey struct {
 	topic       uuid.UUID
 	partition   int32
@@ -108,8 +110,8 @@ type probeKey struct {
 	awaitingDLQ int64
 }
 
-// probe is a request to a partition's leader for the next record from a place on, and its answer.
-// All groups at that place share it.
+// probe is a request to a partition's leader for the first record at or after an offset, together
+// with its result. All groups with the same probeKey share one probe.
 type probe struct {
 	probeKey
 	found     lag.Position
@@ -124,9 +126,10 @@ func anyPending(all []*probe) bool {
 	return slices.ContainsFunc(all, func(p *probe) bool { return p != nil && !p.completed })
 }
 
-// isValid reports whether the answer is still right for a log. It may not be if records have arrived
-// where there were none, if the record's transaction has ended, or after a compaction. What waits
-// in a share group changes with time alone.
+// isValid reports whether the probe's result is still correct for the log. It may be outdated if
+// records have arrived where there were none, if the record's transaction has ended, or after a
+// compaction. A share group's result is never reused, because its pending records change with time
+// alone.
 func (p *probe) isValid(log *replica.LogStats) bool {
 	next := p.found.Next
 	switch {
@@ -134,7 +137,7 @@ func (p *probe) isValid(log *replica.LogStats) bool {
 		return false
 	case next.Found:
 		return next.Offset < p.stable || log.Stable == p.stable
-	case p.found.Searching(): // a search that has run into its limit is costly to repeat
+	case p.found.Searching(): // a search that has reached its limit is expensive to repeat
 		return next.Offset > p.offset && log.Size == p.size
 	}
 	return next.Offset >= log.HighWatermark
@@ -148,8 +151,8 @@ type lagMeasurement struct {
 	logs        map[*metadata.Topic][]*replica.LogStats // filled on demand
 	tails       map[*metadata.Topic][]*probe            // see queueTailProbes
 	failed      failures
-	known, used probes                      // of the last measurement, and of this one
-	limits      map[string]config.Retention // by a topic's own settings; filled on demand
+	known, used probes                      // the probes of the last measurement, and of this one
+	limits      map[string]config.Retention // keyed by a topic's own settings; filled on demand
 	openTxns    map[int64]*metadata.Txn     // open transactions by producer id; filled on demand
 }
 
@@ -203,8 +206,10 @@ func (m *Service) readShareOffsets(ctx context.Context, groups []*groupState) {
 	}
 }
 
-// resumeOffsets moves offsets back to where OffsetFetch would let the group go on. It returns the
-// unseen epochs that have records, which may lie below the offset. It opens no idle log.
+// resumeOffsets lowers each offset from an earlier leader epoch to the offset at which OffsetFetch
+// would let the group resume. It returns, by partition, the first epoch that the group has not
+// read, if the log has records from that epoch onward; those records may lie below the committed
+// offset. It does not open idle logs.
 func (m *Service) resumeOffsets(s *lagMeasurement, g *groupState) map[group.TopicPartition]int32 {
 	unseen := map[group.TopicPartition]int32{}
 	for _, o := range g.oldEpochOffsets {
@@ -259,8 +264,8 @@ func (s *lagMeasurement) probeFor(leader metadata.BrokerID, log *replica.LogStat
 	return p
 }
 
-// positionOf joins a group's offset with the leader's log and its probe, which may be nil. It
-// returns false if the leader has not answered.
+// positionOf combines a group's committed offset with the leader's log statistics and the probe,
+// which may be nil. It returns false if the leader has not responded.
 func positionOf(committed Count, log *replica.LogStats, p *probe) (lag.Position, bool) {
 	at := lag.At(int64(committed), log.Start, log.HighWatermark)
 	switch {
@@ -273,7 +278,8 @@ func positionOf(committed Count, log *replica.LogStats, p *probe) (lag.Position,
 	return at, true
 }
 
-// sendProbes asks each leader on a goroutine of its own, so that a slow one does not hold up the others.
+// sendProbes queries each leader on its own goroutine, so that a slow leader does not delay the
+// others.
 func (m *Service) sendProbes(ctx context.Context, im *metadata.Image, all probes) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
@@ -314,7 +320,8 @@ func (m *Service) sendBatch(ctx context.Context, im *metadata.Image, batch []*pr
 	}
 }
 
-// markChangelogs counts a group's Offsets, and marks the topics that are excluded from its lag.
+// markChangelogs fills in TopicLag.Offsets, and marks the changelog topics, which are excluded from
+// the group's lag.
 func (m *Service) markChangelogs(s *lagMeasurement, g *groupState) {
 	inGroup := 0
 	for i := range g.Topics {

@@ -11,26 +11,28 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Applications leave groups behind by the thousands, so a report measures only as many as a budget
-// allows. Its unit is a position: a group has one for each partition of its topics.
+// Applications can leave thousands of abandoned groups behind, so a report measures only as many
+// groups as a budget allows. The budget's unit is a position: a group has one for each partition of
+// its topics.
 const (
 	lagBudget = 500_000
-	// idleBudget is the part of lagBudget that groups without consumers may take. It is small because
-	// each of their positions lags, and so needs a probe.
+	// idleBudget is the part of lagBudget that groups without consumers may use. It is small
+	// because each of their positions lags, and therefore needs a probe.
 	idleBudget = 20_000
 	// topicCost is the memory for a group's progress in one topic, in positions.
 	topicCost = 8
 )
 
-// budgetEntry is what the budget needs to know of a group.
+// budgetEntry holds the properties of a group that determine its cost and its priority in the
+// budget.
 type budgetEntry struct {
 	id     string
-	index  int // in the report
+	index  int // in the report's Groups
 	cost   int
 	usedMs int64
 	live   bool // it has consumers
-	// mayWarn says that the group can have a warning while it is idle. Newer experiments must not
-	// end that warning by taking the whole budget.
+	// mayWarn indicates that the group can raise a warning while it is idle. Newer short-lived
+	// groups must not clear that warning by using up the budget.
 	mayWarn bool
 }
 
@@ -59,9 +61,10 @@ func budgetEntryOf(g *group.Group, im *metadata.Image, nowMs int64) budgetEntry 
 	return c
 }
 
-// allocateBudget returns the claims to measure, the most important first. Those of live groups come before
-// all others. Notable ones get up to half of the share for idle groups, and the remainder
-// goes to those that were used last. A group may overdraw the budget, so none is too large for it.
+// allocateBudget returns the entries of the groups to measure, in order of priority. Live groups
+// come first. Idle groups that may warn get up to half of the idle budget, and the remainder goes
+// to the most recently used groups. A group may exceed the remaining budget, so no group is too
+// large to be measured.
 func allocateBudget(entries []budgetEntry, budget, idle int) (chosen []budgetEntry) {
 	slices.SortFunc(entries, func(a, b budgetEntry) int {
 		switch {

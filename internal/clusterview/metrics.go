@@ -14,9 +14,11 @@ import (
 const (
 	// scrapeWait is how long a scrape waits for the lag before it uses the previous measurement.
 	scrapeWait = time.Second
-	// maxLagSeries bounds the pairs of group and topic, because clients can create any number.
+	// maxLagSeries limits the number of group and topic pairs that have lag metrics, because
+	// clients can create any number of them.
 	maxLagSeries = 10_000
-	// electionTime outlasts an ordinary election, which must leave no gap in a series.
+	// electionTime is longer than an ordinary controller election, which must not leave a gap in a
+	// series.
 	electionTime = 3 * time.Second
 )
 
@@ -46,7 +48,8 @@ var (
 	historyDesc = desc("karst_console_history_bytes", "Memory used by the metric history for the console's charts.")
 )
 
-// LabelValue makes a client's text a valid label value. Invalid UTF-8 is escaped, which keeps different names apart.
+// LabelValue converts a string from a client into a valid Prometheus label value. Invalid UTF-8 is
+// escaped, so that different names remain distinct.
 func LabelValue(text string) string {
 	if utf8.ValidString(text) {
 		return text
@@ -66,7 +69,7 @@ func (collector) Describe(out chan<- *prometheus.Desc) {
 }
 
 // hasNoController reports whether this broker has been without a controller for longer than an
-// election. Nobody then records which brokers fail, so the metadata is only what was last known.
+// election takes. Broker failures are then not recorded, so the metadata may be stale.
 func (c collector) hasNoController() bool {
 	_, known := c.o.Quorum.Leader()
 	silent := c.o.Quorum.Stats().LastContact

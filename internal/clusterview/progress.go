@@ -18,8 +18,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A group's progress comes from comparing measurements. It adds no timer: the history measures the
-// groups once a minute, and each request measures again. A new coordinator starts without samples.
+// A group's progress is derived by comparing measurements. This needs no timer of its own: the
+// history measures the groups once a minute, and each request measures them again. A new
+// coordinator starts without samples.
 
 const (
 	// progressWindow is the span over which progress is measured. It is a little below the
@@ -48,16 +49,16 @@ type progressHistory struct {
 	samples window[sample]
 	stalls  stallDetector
 	offsets offsetSum
-	round   lag.CommitDelayEstimator // of the whole group, in the history of its first topic
+	round   lag.CommitDelayEstimator // for the whole group; stored with its first topic
 	since   int64                    // time of the first measurement, in ms
 	used    bool                     // measured since the last call of dropUnmeasured
 	absence absenceTracker
 
-	commits  window[sample] // only the measurements after an offset has moved
-	atCommit progressRates  // from those
+	commits  window[sample] // only the measurements after a committed offset has advanced
+	atCommit progressRates  // derived from commits
 }
 
-// progressRates is what deriveProgress finds.
+// progressRates is the result of deriveProgress.
 type progressRates struct {
 	spanMs, read, arrived int64
 	byAge, bySize         float64
@@ -73,7 +74,7 @@ type sample struct {
 	byAge, bySize float64 // see kctlmsg.RetentionUsage
 }
 
-// dropUnmeasured forgets the groups that were not measured since the last sweep.
+// dropUnmeasured discards the history of the groups that were not measured since the previous call.
 func (ts *progressTracker) dropUnmeasured() {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -84,8 +85,9 @@ func (ts *progressTracker) dropUnmeasured() {
 	})
 }
 
-// observe adds a measurement of a group in each of its topics to p, with the values that come from
-// comparing it with earlier measurements. It returns the group's habit from now on.
+// observe adds a measurement of a group in each of its topics to p, with the values that are
+// derived by comparing it with earlier measurements. It returns the updated estimate of the group's
+// typical commit delay.
 func (ts *progressTracker) observe(p *kctlmsg.GroupProgress, topics []observation) kctlmsg.TypicalCommitDelay {
 	if len(topics) == 0 {
 		return p.Activity.Habit
@@ -107,7 +109,8 @@ func (ts *progressTracker) observe(p *kctlmsg.GroupProgress, topics []observatio
 	return ts.of[trackKey{p.Group, topics[0].id}].round.Observe(p, moved)
 }
 
-// observe reports whether the group has moved an offset since the last measurement.
+// observe records a measurement, and reports whether the group's committed offsets have advanced
+// since the previous one.
 func (t *progressHistory) observe(p *kctlmsg.GroupProgress, o *observation) (moved bool) {
 	t.used, o.WatchedMs = true, p.AtMs-t.since
 	moved = o.offsets.partitions == t.offsets.partitions && o.offsets.sum > t.offsets.sum
@@ -123,8 +126,8 @@ func (t *progressHistory) observe(p *kctlmsg.GroupProgress, o *observation) (mov
 	return moved
 }
 
-// deriveRates fills in the rates. For a group that commits rarely, they are right only from one commit
-// to another.
+// deriveRates fills in the rates. For a group that commits rarely, they are accurate only when
+// measured from one commit to another.
 func (t *progressHistory) deriveRates(p *kctlmsg.GroupProgress, o *observation, moved bool) {
 	now := time.UnixMilli(p.AtMs)
 	if moved {
@@ -142,7 +145,7 @@ func (t *progressHistory) deriveRates(p *kctlmsg.GroupProgress, o *observation, 
 
 func (o *observation) deriveProgress(w *window[sample], now time.Time) {
 	is := o.sample
-	if w.newer.partitions != is.partitions || w.newerAt.Sub(now) > progressWindow { // also if the clock went back
+	if w.newer.partitions != is.partitions || w.newerAt.Sub(now) > progressWindow { // also if the clock was set back
 		*w = window[sample]{is, is, now, now}
 	}
 	was, span := w.advance(now, progressWindow, is)
@@ -167,13 +170,13 @@ type observation struct {
 	waiting map[int32]pendingOffset
 	leftMs  int64 // when the group last had a consumer, if it is absent
 
-	positions []Position // of the TopicLag
+	positions []Position // shared with the TopicLag
 }
 
 // fillProgress fills in the positions and the progress of a group whose probes have been sent.
 func (m *Service) fillProgress(s *lagMeasurement, g *groupState) {
 	g.Progress.Group, g.Progress.AtMs, g.Progress.Members = g.ID, s.now, g.Members
-	if seen := m.view.last().group(g.ID); seen != nil { // only a view shows the group's successor
+	if seen := m.view.last().group(g.ID); seen != nil { // only a full view can detect the group's successor
 		g.Progress.Replaced = seen.Progress.Replaced && seen.Progress.Activity.LastMs == g.Progress.Activity.LastMs
 	}
 	var delays time.Duration
@@ -190,12 +193,12 @@ func (m *Service) fillProgress(s *lagMeasurement, g *groupState) {
 			Topic: t.Name, Subscribed: read.Members > 0 || g.subscribes(t.Name),
 		}
 		s.observe(o, g, i)
-		if read.Changelog { // it has Positions, but is no part of the group's progress
+		if read.Changelog { // it has Positions, but does not count toward the group's progress
 			continue
 		}
 		o.Missed = g.missed[t.Name]
 		if len(g.sharePartitions) > 0 {
-			o.Queue.Deleted = o.Missed.Records // without what is dismissed
+			o.Queue.Deleted = o.Missed.Records // excludes dismissed losses
 			o.Queue.Compacted = m.retentionOf(s, t.Name).Compact
 		}
 		if occupied && o.Queue.Full == 0 || !o.Subscribed && !g.absent() {
@@ -219,14 +222,15 @@ func (m *Service) fillProgress(s *lagMeasurement, g *groupState) {
 	}
 }
 
-// subscribes reports whether a member wants a topic. The subscriptions of a classic group's first
-// members are unknown until they have joined, and the wait of its records must not begin anew then.
+// subscribes reports whether any member subscribes to a topic. The subscriptions of a classic
+// group's first members are unknown until they have joined. The result is true meanwhile, so that
+// the waiting time of the group's records is not reset.
 func (s *groupState) subscribes(topic string) bool {
 	joining := len(s.subscribed) == 0 && s.State == group.PreparingRebalance.String()
 	return s.Members > 0 && (joining || slices.Contains(s.subscribed, topic))
 }
 
-// locks sums up the locks of a share group in all its topics.
+// locks sums up the record locks of a share group across all its topics.
 func (s *groupState) locks() (all kctlmsg.LockStats) {
 	for _, p := range slices.Concat(s.probes...) {
 		if p != nil {
@@ -236,7 +240,7 @@ func (s *groupState) locks() (all kctlmsg.LockStats) {
 	return all
 }
 
-// checkDeadLetters says what is wrong with a share group's dead-letter topic, if anything.
+// checkDeadLetters returns the problem with a share group's dead-letter topic, if there is one.
 func (m *Service) checkDeadLetters(im *metadata.Image, g *groupState) kctlmsg.DeadLetterTopic {
 	conf := m.o.Groups.Config(g.ID).Share.DeadLetters
 	if conf.Topic == "" {
@@ -247,7 +251,7 @@ func (m *Service) checkDeadLetters(im *metadata.Image, g *groupState) kctlmsg.De
 	return share.CheckDeadLetterTopic(conf, m.o.Set.Layers(im, conf.Topic), exists, read)
 }
 
-// observe fills in a group's positions in one of its Topics, and an observation of them.
+// observe fills in a group's positions in one of its Topics, and summarizes them in o.
 func (s *lagMeasurement) observe(o *observation, g *groupState, topic int) {
 	t, positions := g.metadata[topic], g.Topics[topic].Positions
 	o.sample.partitions = len(positions)
@@ -288,8 +292,8 @@ func (s *lagMeasurement) observe(o *observation, g *groupState, topic int) {
 	}
 }
 
-// observeUnread notes what may keep a group from its next record in a partition. It leaves the
-// largest number of unread bytes of any partition in BySize.Used.
+// observeUnread records what may prevent a group from consuming its next record in a partition. It
+// leaves the largest number of unread bytes of any partition in BySize.Used.
 func (s *lagMeasurement) observeUnread(o *observation, in metadata.TxnPartition, log *replica.LogStats,
 	at lag.Position,
 ) {
@@ -307,7 +311,7 @@ func (s *lagMeasurement) observeUnread(o *observation, in metadata.TxnPartition,
 		return
 	}
 	needed, offset := at.Unread(), at.Committed
-	if at.Queue.Retries > 0 { // they keep the start offset where it is, however far the others get
+	if at.Queue.Retries > 0 { // records under retry hold back the start offset, however far delivery gets
 		needed, offset = at.End-at.Committed, at.Next.Offset
 	}
 	o.BySize.Used = max(o.BySize.Used, float64(log.Size)*float64(needed)/float64(max(1, log.End-log.Start)))
@@ -320,7 +324,8 @@ func (s *lagMeasurement) observeUnread(o *observation, in metadata.TxnPartition,
 	}
 }
 
-// findSlowest compares the time lags of the partitions that have an offset.
+// findSlowest finds the partition with the largest time lag, and the median time lag of the others.
+// It considers only partitions with a committed offset.
 func (o *observation) findSlowest(positions []Position) {
 	if o.TimeLagMs == 0 {
 		return
@@ -379,8 +384,8 @@ func (m *Service) retentionOf(s *lagMeasurement, topic string) config.Retention 
 }
 
 // setRetentionRisk computes how close the unread records are to the retention limits. It assumes
-// that the group is not reading, until a second measurement shows that it is. The waits of a share
-// group use up a part of the retention.
+// that the group is not consuming, until a second measurement shows that it is. For a share group,
+// waits is the longest delay of a delivery, which uses up part of the retention time.
 func (o *observation) setRetentionRisk(limit config.Retention, waits time.Duration) {
 	if limit.Age >= 0 && limit.Age <= waits {
 		o.Queue.WaitsMs, o.Queue.RetentionMs = waits.Milliseconds(), limit.Age.Milliseconds()
@@ -399,7 +404,7 @@ func (o *observation) setRetentionRisk(limit config.Retention, waits time.Durati
 // rebalancesWithMemberLoss returns the recent rebalances in which the group lost a member.
 func rebalancesWithMemberLoss(g *group.Group, now time.Time) (all []kctlmsg.Rebalance) {
 	for _, r := range g.History() {
-		left := r.Cause == group.CauseLeft && g.Type() != group.Share // a worker that leaves interrupts nobody
+		left := r.Cause == group.CauseLeft && g.Type() != group.Share // leaving a share group does not interrupt other members
 		lost := r.Late != "" || left || r.Cause == group.CauseSessionTimeout
 		if lost && now.Sub(time.UnixMilli(r.Started)) < recentRebalances {
 			all = append(all, DescribeRebalance(r))

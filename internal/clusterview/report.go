@@ -17,10 +17,11 @@ import (
 )
 
 const (
-	// MaxDetailedPartitions is the number of partitions above which a cluster has no metrics by partition.
+	// MaxDetailedPartitions is the partition count above which a cluster has no per-partition
+	// metrics.
 	MaxDetailedPartitions = 2000
-	// maxPositions is the most positions (a group's progress in one partition) that a report
-	// includes. With more, it includes none.
+	// maxPositions is the maximum number of positions (a group's progress in one partition) in a
+	// report. If there are more, the report includes none.
 	maxPositions = 100_000
 	// maxClients bounds the clients that a report lists. All further clients are summed up in one
 	// row.
@@ -30,7 +31,8 @@ const (
 	latencyWindow = 55 * time.Second
 )
 
-// report is the state of one broker.
+// report is the state of one broker, from which other brokers build their views. It is sent in gob,
+// so its exported fields must not be renamed; see call.
 type report struct {
 	Node      kctlmsg.Node
 	Topics    map[uuid.UUID]topicReport
@@ -41,8 +43,8 @@ type report struct {
 	Requests  []RequestStats
 	Security  Security
 
-	measured    []*Group // in the order of the budget; other brokers do not get it
-	connections Count    // of clients
+	measured    []*Group // in order of priority; not sent to other brokers
+	connections Count    // the number of client connections
 }
 
 type topicReport struct {

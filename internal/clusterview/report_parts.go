@@ -46,7 +46,7 @@ func (m *Service) partRoute() protocol.API {
 	})
 }
 
-// fetchParts asks all brokers at once for one part of their reports.
+// fetchParts requests one part of each broker's report, from all brokers concurrently.
 func (m *Service) fetchParts(ctx context.Context, im *metadata.Image, q partQuery,
 ) (map[metadata.BrokerID]*report, failures) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)

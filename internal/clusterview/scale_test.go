@@ -40,8 +40,9 @@ func largeCluster(t testing.TB, brokers, partitions int) (*metadata.Image, map[m
 	return im, reports
 }
 
-// BenchmarkScaleView measures the work on 200,000 partitions that a console page, a compat scrape
-// and the history depend on: joining the reports, listing the partitions and averaging the traffic.
+// BenchmarkScaleView measures the work on 200,000 partitions that a console page, a scrape with
+// ?compat= and the history depend on: joining the reports, listing the partitions and averaging the
+// traffic.
 func BenchmarkScaleView(b *testing.B) {
 	for _, brokers := range []int{12, 99} {
 		b.Run(fmt.Sprint("brokers=", brokers), func(b *testing.B) {

@@ -1,13 +1,16 @@
-// Package clusterview gives each broker a view of the whole cluster, for the console, the metrics and kctl.
+// Package clusterview gives each broker a view of the whole cluster, for the console, the metrics
+// and kctl.
 //
-// Each broker writes a report of its replicas and groups. A View joins the reports with the
-// metadata. Both are computed on demand and shared between callers; without callers, they are
-// computed once a minute for the history. Anything that depends on a broker that did not report is
-// Unknown. A View only counts the client connections; Service.Clients lists the clients.
+// Each broker's Service builds a report of its own replicas and groups. A View joins the reports of
+// all brokers with the metadata. Reports and views are computed on demand and shared between
+// callers; without callers, they are computed once a minute for the history. Any value that depends
+// on a broker that did not report is Unknown. A View only counts the client connections;
+// Service.Clients lists the clients.
 //
-// To say why a group lags, its coordinator compares the measurements that are taken anyway, so the
-// explanation stores nothing and costs an idle broker nothing. A report also says how much the
-// disks grew in the last minute, so that the doctor need not wait for a second look.
+// To explain why a group lags, its coordinator compares the measurements that are taken anyway. The
+// diagnosis therefore needs no storage, and costs an idle broker nothing. A report also includes
+// how much the disk usage grew in the last minute, so that `kctl doctor` need not wait for a second
+// sample.
 package clusterview
 
 import (
@@ -34,13 +37,13 @@ import (
 
 const (
 	// pageWait is how long View waits for a refresh. largePageWait applies to a large cluster,
-	// where a console page needs more of its one second for its own work.
+	// where a console page needs more of its one-second budget for its own work.
 	pageWait, largePageWait = 700 * time.Millisecond, 450 * time.Millisecond
 	// maxReportAge lets brokers that ask at the same time share one report.
 	maxReportAge = time.Second
 )
 
-// Options holds the components of a broker that the model reads.
+// Options holds the components of a broker from which the cluster view is built.
 type Options struct {
 	ID        metadata.BrokerID
 	Quorum    *quorum.Quorum
@@ -52,14 +55,15 @@ type Options struct {
 	Server    func() *protocol.Server // of the client listeners
 	// Impairments is cluster.Member.Impairments.
 	Impairments func() (impairment.State, bool)
-	// Peer returns another broker.
+	// Peer returns a client for another broker.
 	Peer         func(metadata.BrokerID) kctlmsg.Requester
 	HistoryBytes int64
 	Wall         func() time.Time // the clock of record timestamps
 	Registry     prometheus.Registerer
 }
 
-// Service is one broker's read model.
+// Service builds and caches one broker's cluster view, serves this broker's report to the other
+// brokers, and records the history.
 type Service struct {
 	o       Options
 	report  *cached[report]
@@ -110,8 +114,8 @@ func (m *Service) View(ctx context.Context) (*View, error) {
 	return m.ViewWithin(ctx, pageWait)
 }
 
-// ViewAllowStale is like View, but in a large cluster it returns the last view, which is at most
-// about a minute old.
+// ViewAllowStale is like View, but in a large cluster it returns the last view without refreshing
+// it. That view is at most about a minute old.
 func (m *Service) ViewAllowStale(ctx context.Context) (*View, error) {
 	if v := m.lastViewIfLarge(); v != nil {
 		return v, nil
@@ -127,7 +131,7 @@ func (m *Service) lastViewIfLarge() *View {
 	return nil
 }
 
-// ViewWithin is View for a caller that can wait longer.
+// ViewWithin is like View, but waits up to the given time for a refresh.
 func (m *Service) ViewWithin(ctx context.Context, wait time.Duration) (*View, error) {
 	return m.view.recentOrNext(ctx, wait)
 }
@@ -163,7 +167,7 @@ func (m *Service) buildView(ctx context.Context, since time.Time) (*View, time.T
 }
 
 // Lags returns freshly measured consumer lag for kctl. The caller must remove from each group's
-// Progress what the user's ACLs hide.
+// Progress whatever the user's ACLs hide.
 func (m *Service) Lags(ctx context.Context, q kctlmsg.LagsRequest, seesGroup, seesTopic func(string) bool) kctlmsg.Lags {
 	groups, complete := m.freshGroups(ctx, q, seesGroup)
 	a := kctlmsg.Lags{Groups: map[string]kctlmsg.TotalLag{}, Partial: !complete}
@@ -191,16 +195,16 @@ func (m *Service) Lags(ctx context.Context, q kctlmsg.LagsRequest, seesGroup, se
 	return a
 }
 
-// maxDirectGroups is the number of groups up to which asking each group's coordinator is cheaper than
-// building a view of the whole cluster.
+// maxDirectGroups is the number of groups up to which querying each group's coordinator is cheaper
+// than building a view of the whole cluster.
 const maxDirectGroups = 3
 
-// largeClusterPartitions is the number of partitions from which visiting all of them takes a noticeable
-// time.
+// largeClusterPartitions is the partition count from which a cluster counts as large, because
+// visiting all its partitions takes a noticeable time.
 const largeClusterPartitions = 10_000
 
 // freshGroups measures the lag of the groups that the request names. If it names none, it returns
-// all groups, of which some may be left out.
+// all groups, some of which may be unmeasured.
 func (m *Service) freshGroups(ctx context.Context, q kctlmsg.LagsRequest, sees func(string) bool) ([]*Group, bool) {
 	if len(q.Groups) > 0 {
 		ids := slices.Compact(slices.Sorted(slices.Values(q.Groups)))
@@ -225,7 +229,7 @@ func (m *Service) freshGroups(ctx context.Context, q kctlmsg.LagsRequest, sees f
 	return all, v.GroupsComplete
 }
 
-// namedGroups measures groups whether or not the budget reaches them.
+// namedGroups measures the given groups, even those that the lag budget would exclude.
 func (m *Service) namedGroups(ctx context.Context, ids []string) []*Group {
 	all, others := m.measureLocalGroups(ctx, ids)
 	var v *View

@@ -9,22 +9,25 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// pendingOffset is a committed offset with due records after it.
+// pendingOffset is a committed offset that is followed by records which the group could consume
+// now.
 type pendingOffset struct {
 	offset  int64
 	sinceMs int64 // when it was first seen in that state
 	ageMs   int64 // the partition's time lag
-	held    bool  // by an open transaction
+	held    bool  // blocked by an open transaction
 }
 
-// stallDetector follows the waits of a group in one topic from one measurement to the next.
+// stallDetector tracks the pending offsets of a group in one topic from one measurement to the
+// next, to detect that the group has stalled.
 type stallDetector struct {
 	of        map[int32]pendingOffset // by partition
 	stalledMs int64                   // when the group was first found stalled, or 0 if it is not
 }
 
-// backdatePending lets a new coordinator go on with the waits that the stored activity and the records'
-// timestamps both show.
+// backdatePending estimates how long the offsets have already been pending, so that a new
+// coordinator does not restart the time at zero. It backdates each only as far as both the stored
+// activity and the record timestamps support.
 func (o *observation) backdatePending(p *kctlmsg.GroupProgress) {
 	unchangedMs := p.AtMs - cmp.Or(p.Activity.MovedMs, p.Activity.LastMs)
 	for partition, w := range o.waiting {
@@ -33,7 +36,7 @@ func (o *observation) backdatePending(p *kctlmsg.GroupProgress) {
 	}
 }
 
-// observe fills in Waiting and Stuck.
+// observe fills in Waiting and Stuck for the topic and for its positions.
 func (ws *stallDetector) observe(p *kctlmsg.GroupProgress, o *observation) {
 	for _, partition := range slices.Sorted(maps.Keys(o.waiting)) {
 		w := o.waiting[partition]
@@ -49,14 +52,15 @@ func (ws *stallDetector) observe(p *kctlmsg.GroupProgress, o *observation) {
 			o.positions[partition].Stuck = true
 		}
 	}
-	if o.Unmeasured > 0 && ws.of != nil { // a leader that does not answer ends no wait
+	if o.Unmeasured > 0 && ws.of != nil { // a leader that does not respond clears no pending offset
 		maps.Copy(ws.of, o.waiting)
 	} else {
 		ws.of = o.waiting
 	}
 }
 
-// updateStalled fills in Stalled. A stall ends only with its waits, whatever the members do meanwhile.
+// updateStalled fills in Stalled. A stall ends only when none of the offsets that were pending at
+// its start is still pending, whatever the members do meanwhile.
 func (ws *stallDetector) updateStalled(p *kctlmsg.GroupProgress, o *observation) {
 	o.Stalled = o.Waiting.Partitions > 0 && o.Waiting.SinceMs <= ws.stalledMs
 	switch {
@@ -68,7 +72,8 @@ func (ws *stallDetector) updateStalled(p *kctlmsg.GroupProgress, o *observation)
 	}
 }
 
-// addWaitingPartition counts a partition, and keeps the details of the one that has stood still for longest.
+// addWaitingPartition counts a partition in all, and keeps the details of the partition that has
+// been waiting the longest.
 func addWaitingPartition(all *kctlmsg.WaitingPartition, one kctlmsg.WaitingPartition) {
 	one.Partitions = all.Partitions + 1
 	if all.Partitions == 0 || one.SinceMs < all.SinceMs {

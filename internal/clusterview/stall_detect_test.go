@@ -7,9 +7,10 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// stallsOf measures a service with one partition once for each letter, a minute apart, and returns a
-// "!" for each time that it is stalled. The letters say that it has committed (c), has not (-), has no
-// member (a), has nothing to read (q), has no leader (l), or has got a new coordinator (n).
+// stallsOf measures a group with one partition once for each character of minutes, a minute apart,
+// and returns a "!" for each measurement at which it is stalled. The characters mean that the group
+// has committed (c), has not committed (-), has no member (a), has nothing to read (q), has no
+// partition leader (l), or has a new coordinator (n).
 func stallsOf(minutes string) (stalls string) {
 	ts := progressTracker{of: map[trackKey]*progressHistory{}}
 	a, offset := kctlmsg.Activity{Joined: true, OnceLong: true}, int64(0)

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Count is a quantity that may be Unknown.
+// Count is a non-negative value that may be Unknown.
 type Count int64
 
 // Unknown is the value of a Count that depends on a broker which did not report.
@@ -20,7 +20,7 @@ const Unknown Count = -1
 // Known reports whether c has a value.
 func (c Count) Known() bool { return c >= 0 }
 
-// Plus is the sum, which is unknown if either part is.
+// Plus returns the sum, which is Unknown if either operand is.
 func (c Count) Plus(d Count) Count {
 	if !c.Known() || !d.Known() {
 		return Unknown
@@ -28,7 +28,7 @@ func (c Count) Plus(d Count) Count {
 	return c + d
 }
 
-// Max is the larger one, which is unknown if either is.
+// Max returns the larger value, which is Unknown if either operand is.
 func (c Count) Max(d Count) Count {
 	if !c.Known() || !d.Known() {
 		return Unknown
@@ -44,37 +44,41 @@ func (c Count) MarshalJSON() ([]byte, error) {
 	return strconv.AppendInt(nil, int64(c), 10), nil
 }
 
-// View is the cluster at one time. It is shared: do not modify it. It is not filtered by ACLs.
+// View is a snapshot of the cluster's state. It is shared: do not modify it. It is not filtered by
+// ACLs.
 type View struct {
 	At         time.Time
 	Image      *metadata.Image
 	Controller int32 // -1: none
-	// KnownController is also set if the controller hears this broker, but cannot connect to it.
+	// KnownController is like Controller, but is also set if the controller receives this broker's
+	// requests and cannot connect back to it.
 	KnownController int32
 	// LastContact is, while there is no controller, the time since this broker last heard from one.
 	// It is -1 if the broker never has.
 	LastContact time.Duration
-	Brokers     []Broker // by id
-	Topics      []Topic  // by name
-	Groups      []Group  // by id
-	// Unreported lists the brokers that did not report. Their groups are missing.
+	Brokers     []Broker // sorted by id
+	Topics      []Topic  // sorted by name
+	Groups      []Group  // sorted by id
+	// Unreported lists the brokers that did not send a report. The groups that they coordinate are
+	// missing.
 	Unreported []int32
 	// GroupsComplete reports whether every coordinator has listed its groups.
 	GroupsComplete bool
-	// UnmeasuredGroups counts the Groups that were not measured. They have no Topics, and are no
-	// part of Lag.
+	// UnmeasuredGroups counts the Groups whose lag was not measured. They have no Topics, and are
+	// not included in Lag.
 	UnmeasuredGroups int
 	Health
 	Rates
 	Size, Lag Count
 
 	reports map[metadata.BrokerID]*report
-	// holders lists the brokers whose reports include a topic, so that a topic's cost does not grow
-	// with the number of brokers.
+	// holders lists, for each topic, the brokers whose reports include it, so that the cost of
+	// joining a topic does not grow with the number of brokers.
 	holders map[uuid.UUID][]metadata.BrokerID
 }
 
-// Health counts partitions by their state of replication.
+// Health counts partitions by their replication state. It is converted to metadata.PartitionCounts,
+// so the two must have the same fields.
 type Health struct {
 	Partitions      int `json:"partitions"`
 	Leaderless      int `json:"leaderless"`
@@ -103,12 +107,12 @@ type Broker struct {
 	Rates
 	Size        Count          `json:"size_bytes"`
 	Connections Count          `json:"connections"`
-	Node        *kctlmsg.Node  `json:"node"` // nil if Silent
+	Node        *kctlmsg.Node  `json:"node"` // nil if ReportError is set
 	Requests    []RequestStats `json:"requests"`
 	Security    Security       `json:"security"`
 }
 
-// Security is the state of a broker's TLS and logins.
+// Security is the state of a broker's TLS certificates and authentication.
 type Security struct {
 	Certificates []Certificate  `json:"certificates"`
 	FailedLogins []AuthFailures `json:"failed_logins"`
@@ -117,24 +121,26 @@ type Security struct {
 // Certificate describes the TLS certificate that a listener uses.
 type Certificate kctlmsg.Certificate
 
-// AuthFailures counts the failed logins since the broker started.
+// AuthFailures counts the failed authentication attempts on one listener with one mechanism since
+// the broker started.
 type AuthFailures struct {
 	Listener  string `json:"listener"`
 	Mechanism string `json:"mechanism"`
 	Total     int64  `json:"total"`
 }
 
-// RequestStats is a broker's work for one API. The quantiles are estimated from a histogram of the last one to two minutes, and
-// include the time that a request was parked. They are zero without recent requests.
+// RequestStats describes a broker's requests of one API. The latency quantiles are estimated from a
+// histogram of the last one to two minutes, and include the time that a request was parked. They
+// are zero without recent requests.
 type RequestStats struct {
 	API   string        `json:"api"`
-	Total int64         `json:"total"` // since the start
+	Total int64         `json:"total"` // since the broker started
 	P50   time.Duration `json:"p50_ns"`
 	P95   time.Duration `json:"p95_ns"`
 	P99   time.Duration `json:"p99_ns"`
 }
 
-// Topic sums up a topic's partitions.
+// Topic summarizes a topic's partitions.
 type Topic struct {
 	Name              string `json:"topic"`
 	Internal          bool   `json:"internal"`
@@ -154,7 +160,8 @@ type Partition struct {
 	Start, Stable, HighWatermark, Size Count
 }
 
-// Group is a group of any type.
+// Group describes a group of any type, with its lag. It is sent between brokers in gob, so its
+// fields, and those of the types that it contains, must not be renamed; see call.
 type Group struct {
 	ID           string     `json:"group"`
 	Type         string     `json:"type"` // classic, consumer, share, streams
@@ -167,7 +174,7 @@ type Group struct {
 	Commits      int64      `json:"commits"`      // offsets that the coordinator has read or written
 	Lag          Count      `json:"lag"`
 	TimeLagMs    Count      `json:"time_lag_ms"`
-	Topics       []TopicLag `json:"topics"` // by name
+	Topics       []TopicLag `json:"topics"` // sorted by name
 	// Progress is not filtered by the user's ACLs; no part of a View is.
 	Progress kctlmsg.GroupProgress `json:"-"`
 }
@@ -181,11 +188,11 @@ type TopicLag struct {
 	Members   int    `json:"members"`     // members that are assigned partitions of the topic
 	Assigned  int    `json:"assigned_partitions"`
 
-	// Changelog says that the topic is excluded from the group's lag; see lag.TopicUse.IsChangelog.
-	// Lag and TimeLagMs are then 0, but the Positions keep their values.
+	// Changelog indicates that the topic is excluded from the group's lag; see
+	// lag.TopicUse.IsChangelog. Lag and TimeLagMs are then 0, but the Positions keep their values.
 	Changelog bool `json:"-"`
-	// MeasuredLag and MeasuredTimeLagMs leave out the partitions that could not be measured. They
-	// are Unknown if that leaves 0; see lag.Total.
+	// MeasuredLag and MeasuredTimeLagMs omit the partitions that could not be measured. They are
+	// Unknown if some were omitted and the remainder is 0; see lag.Total.
 	MeasuredLag, MeasuredTimeLagMs Count `json:"-"`
 	// Offsets counts the partitions with a committed offset. OffsetSum and CommittedLag cover only those.
 	Offsets                 int   `json:"-"`
@@ -196,11 +203,11 @@ type TopicLag struct {
 
 // Position is a group's progress in a partition.
 type Position struct {
-	Committed Count `json:"committed"` // a share group's start offset; Unknown: none
+	Committed Count `json:"committed"` // for a share group, its start offset; Unknown: none
 	End       Count `json:"end"`
 	Lag       Count `json:"lag"`
 	TimeLagMs Count `json:"time_lag_ms"`
-	// These say whether the partition is counted in the field of the same name in
+	// These flags indicate whether the partition is counted in the field of the same name in
 	// kctlmsg.TopicProgress.
 	Waiting, Stuck, Held bool `json:"-"`
 }
@@ -221,7 +228,7 @@ type Member struct {
 	Assignment map[string][]int32 `json:"assignment"`
 }
 
-// ClientKey is what the connections of one Client have in common.
+// ClientKey holds the attributes by which connections are grouped into one Client.
 type ClientKey struct {
 	ClientID  string `json:"client_id"`
 	Software  string `json:"software"`
@@ -238,13 +245,13 @@ type Client struct {
 	Requests    int64              `json:"requests"`
 	ThrottledMs int64              `json:"throttled_ms"`
 	APIs        map[string]int16   `json:"api_versions"` // the lowest version in use
-	Telemetry   []telemetry.Metric `json:"telemetry"`    // by name
+	Telemetry   []telemetry.Metric `json:"telemetry"`    // sorted by name
 }
 
-// SeriesKind is a measured value of which the broker keeps a history.
+// SeriesKind is a metric of which the broker keeps a history.
 type SeriesKind int8
 
-// The quantities that have a history. The first two are measured per topic, and the last per group.
+// The metrics that have a history. The first two are measured per topic, and the last per group.
 const (
 	BytesIn SeriesKind = iota
 	BytesOut
@@ -258,8 +265,8 @@ type Series struct {
 	Cluster bool   // selects the cluster's total; Name is then ignored
 }
 
-// History is one point per minute for some series.
+// History holds one data point per minute for each requested series.
 type History struct {
-	Start  time.Time // of the first point
+	Start  time.Time // the time of the first data point
 	Points [][]Count // by series
 }

@@ -84,7 +84,8 @@ func (t topicReport) size() (sum Count) {
 	return sum
 }
 
-// isInternal also counts the topic of a schema registry, which clients see as an ordinary one.
+// isInternal reports whether a topic is internal. That includes the topic of a schema registry,
+// which clients see as an ordinary topic.
 func isInternal(im *metadata.Image, topic string) bool {
 	return metadata.IsInternal(topic) || topic == config.DefaultSchemasTopic || controller.OwnedByRegistry(im, topic)
 }
@@ -204,7 +205,8 @@ func (v *View) appendPartitions(all []Partition, t *metadata.Topic) []Partition 
 	return all
 }
 
-// Owner is the broker that keeps a topic's history and exports its totals: the leader of partition 0, else the controller.
+// Owner returns the broker that records a topic's history and exports its totals: the leader of
+// partition 0, or the controller if that partition has no leader.
 func (v *View) Owner(topic string) int32 {
 	if t, ok := v.Image.Topic(topic); ok && t.Partitions[0].Leader != metadata.NoBroker {
 		return int32(t.Partitions[0].Leader)

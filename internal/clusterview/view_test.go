@@ -18,7 +18,8 @@ import (
 
 var near, both = uuid.UUID{1}, uuid.UUID{2}
 
-// viewOf is a cluster in which broker 1 reports that it has received some bytes, and broker 2 is silent.
+// viewOf returns a view in which broker 1 reports that it has received some bytes, and broker 2
+// does not report.
 func viewOf(t testing.TB, bytesIn int64) *View {
 	im := metadata.Empty()
 	for i, c := range []metadata.Command{

@@ -7,19 +7,20 @@ import (
 	"time"
 )
 
-// Store says where the object store is and how to log in. The options begin with karst.store.
+// Store holds the location of the object store and the credentials for it. The options begin with
+// karst.store.
 type Store struct {
 	URL                  string // s3://bucket/prefix or file:///directory; empty: there is no store
 	Endpoint, Region     string // empty: from the environment, else those of AWS
 	AccessKey, SecretKey string
-	Role                 bool   // .credentials=role: web identity and the metadata services may be asked
+	Role                 bool   // .credentials=role: web identity and the metadata services may be used
 	CA                   string // a PEM file
 	SSE                  string // server-side encryption: empty, AES256, aws:kms or aws:kms:KEY
 	Key                  string // the keys that encrypt objects, or their file; empty: no encryption
 	// Timeout is how long a request may make no progress.
 	Timeout time.Duration
-	// MarkerFile is a file that the node must create, so that later starts find the same store. Package
-	// internal/node/configload sets it for a store that comes from rsm.config.*.
+	// MarkerFile is a file that the node must create, so that it finds the same store after a
+	// restart. Package internal/node/configload sets it for a store that comes from rsm.config.*.
 	MarkerFile string
 }
 
@@ -59,7 +60,7 @@ type TopicArchive struct {
 // was set.
 func ArchiveOf(l Layers) Archive { return (&parser{layers: &l, scope: ScopeBroker}).archive() }
 
-// StoreOf reads the settings of a store, for a program that is no broker.
+// StoreOf reads the settings of an object store, for a program that is not a broker.
 func StoreOf(static map[string]string) (Store, error) {
 	p := parser{layers: &Layers{Static: static}, scope: ScopeBroker}
 	s := p.store()
@@ -111,8 +112,8 @@ type StoreLocation struct {
 	Path   string // the directory, or the prefix without slashes around it
 }
 
-// ParseStoreLocation reads s3://bucket/prefix and file:///directory. The path is taken as it is written,
-// without percent escapes, as the tools of S3 take it.
+// ParseStoreLocation parses s3://bucket/prefix and file:///directory. Like S3 tools, it uses the
+// path as written and does not decode percent escapes.
 func ParseStoreLocation(text string) (StoreLocation, error) {
 	l, reason := parseLocation(text)
 	if reason != "" {
@@ -126,7 +127,8 @@ func mayHaveCredentials(text string) bool {
 	return strings.ContainsAny(text, "@?") && !strings.HasPrefix(text, "file:///")
 }
 
-// IsSecretValue reports whether a value must not be shown: it is a secret, or a URL that may hold one.
+// IsSecretValue reports whether a value must not be displayed: it is a secret, or a URL that may
+// contain one.
 func (o Option) IsSecretValue(value string) bool {
 	return o.Sensitive || (o.Valid == storeURL || o.Valid == endpointURL) && mayHaveCredentials(value)
 }

@@ -69,7 +69,7 @@ func (p *parser) checkLocalRetention(unit string) error {
 	return nil
 }
 
-// CheckTieringOff refuses a change of a topic's settings that would delete its tiered records,
+// CheckTieringOff rejects a change of a topic's settings that would delete its tiered records,
 // unless the settings explicitly ask for that deletion (KIP-950).
 func CheckTieringOff(before, after map[string]string) error {
 	was := parser{layers: &Layers{Topic: before}, scope: ScopeTopic}

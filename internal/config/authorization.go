@@ -55,8 +55,9 @@ func splitPrincipals(text string) (principals []string) {
 
 const groupsClaimOption = "karst.sasl.oauthbearer.groups.claim.name"
 
-// readsGroups reports whether tokens give groups. The setting cannot be limited to a listener,
-// because a person could then escape a Deny of their group by using another one.
+// readsGroups reports whether a user's groups are read from OAuth tokens. The setting cannot be
+// limited to a listener, because a user could then bypass a Deny ACL for their group by using
+// another listener.
 func (p *brokerParser) readsGroups() bool {
 	for _, o := range p.layers.BrokerOptions() {
 		if _, option, ok := CutListenerPrefix(o.Name); ok && option == groupsClaimOption {

@@ -23,7 +23,7 @@ type Broker struct {
 	ConsoleWrite   bool     // karst.console.write
 	HTTPHosts      []string // karst.http.hosts
 	HTTPOrigins    []string // karst.http.origins, as browsers write them
-	// HTTPPlain says that HTTPAddr has no TLS although another HTTP port has; see HTTPS.
+	// HTTPPlain is set if HTTPAddr has no TLS although another HTTP port has; see HTTPS.
 	HTTPPlain bool
 
 	RESTPort      HTTPPort // karst.rest.addr
@@ -43,7 +43,7 @@ type Broker struct {
 
 	Data    string   // karst.data: holds raft/, and log/ unless LogDirs is set
 	LogDirs []string // log.dirs or log.dir, else Data/log
-	Import  bool     // karst.import: take over the topics of Kafka's data directories at the first start
+	Import  bool     // karst.import: import the topics in Kafka's data directories when the broker first starts
 	// AcceptLoss is karst.import.accept.loss: import Kafka's data even if some of it cannot be
 	// kept.
 	AcceptLoss bool
@@ -76,8 +76,8 @@ type Broker struct {
 	// created with those settings.
 	Outdated       []Outdated
 	BootstrapError error
-	// Ephemeral says which of the broker's directories will not outlast its container, and why.
-	// Package internal/node/configload fills it in.
+	// Ephemeral describes which of the broker's directories will be lost with its container, and
+	// why. Package internal/node/configload fills it in.
 	Ephemeral string
 	// AllowEmpty (karst.allow.empty) names the protections that an empty value may turn off.
 	AllowEmpty []string
@@ -93,7 +93,7 @@ type Network struct {
 	MaxConnectionsPerIP   int32            // max.connections.per.ip; 0: no limit; -1: only PerIPOverrides
 	PerIPOverrides        map[string]int32 // max.connections.per.ip.overrides, by host or address
 	PerListener           map[string]int   // listener.name.NAME.max.connections, by listener name
-	IdleTimeout           time.Duration    // connections.max.idle.ms; its -1, never, is a century
+	IdleTimeout           time.Duration    // connections.max.idle.ms; -1 (never) becomes a century
 }
 
 // Topics are the rules for creating and deleting topics.
@@ -102,7 +102,8 @@ type Topics struct {
 	NumPartitions     int32 // num.partitions
 	ReplicationFactor int16 // default.replication.factor; 0: not set, see Topics.Replicas
 	DeleteEnable      bool  // delete.topic.enable
-	// MaxDescribePartitions bounds an answer of DescribeTopicPartitions (max.request.partition.size.limit).
+	// MaxDescribePartitions limits the partitions in a DescribeTopicPartitions response
+	// (max.request.partition.size.limit).
 	MaxDescribePartitions int32
 }
 
@@ -125,8 +126,8 @@ type Storage struct {
 	DiskStall              time.Duration // karst.disk.stall.ms: a slower write stalls its directory; 0: never
 	MetadataStall          time.Duration // karst.metadata.stall.ms: a slower write to the metadata log ends the process
 	DiskReserve            DiskReserve   // karst.disk.reserve
-	PageWindow             int64         // karst.page.cache.window.bytes; -1: by the size of the memory
-	ReplayBytesPerSecond   int64         // karst.replay.bytes.per.second; 0: no limit; -1: by the number of cores
+	PageWindow             int64         // karst.page.cache.window.bytes; -1: derived from the memory size
+	ReplayBytesPerSecond   int64         // karst.replay.bytes.per.second; 0: no limit; -1: derived from the number of cores
 	Cordoned               []string      // cordoned.log.dirs
 	MoveBytesPerSecond     int64         // replica.alter.log.dirs.io.max.bytes.per.second
 	Cleaner                Cleaner
@@ -150,14 +151,14 @@ type Fetch struct {
 	SessionSlots int   // max.incremental.fetch.session.cache.slots (KIP-227); -1: none
 }
 
-// ReplicaFetch configures replication.
+// ReplicaFetch configures how followers fetch from their leaders.
 type ReplicaFetch struct {
 	MaxLag           time.Duration // replica.lag.time.max.ms
 	MaxWait          time.Duration // replica.fetch.wait.max.ms
 	MinBytes         int32         // replica.fetch.min.bytes
 	MaxBytes         int32         // replica.fetch.max.bytes, of one partition
 	MaxResponseBytes int32         // replica.fetch.response.max.bytes
-	Backoff          time.Duration // replica.fetch.backoff.ms: the longest pause after an error
+	Backoff          time.Duration // replica.fetch.backoff.ms: the longest delay after an error
 	Timeout          time.Duration // replica.socket.timeout.ms
 	RackAware        bool          // replica.selector.class: consumers read from followers in their rack (KIP-392)
 }
@@ -199,7 +200,7 @@ func (g Groups) Replicas(brokers int) int16 {
 
 // Process holds the process-wide settings.
 type Process struct {
-	MemoryLimit int64  // karst.memory.limit in bytes; 0: chosen at start
+	MemoryLimit int64  // karst.memory.limit in bytes; 0: chosen at startup
 	LogLevel    string // karst.log.level
 	LogFormat   string // karst.log.format: text, json, or auto for text on a terminal and json elsewhere
 }
@@ -219,8 +220,8 @@ type Cluster struct {
 	Bootstrap                     bool     // karst.bootstrap
 	BootstrapExpect               int32    // karst.bootstrap.expect
 	Join                          []string // karst.join
-	// FromVoters says that these settings were derived from Kafka's controller quorum. With AnyClusterPort, the port of
-	// ClusterAddr is only a preference.
+	// FromVoters is set if these settings were derived from Kafka's controller quorum. With
+	// AnyClusterPort, the port of ClusterAddr is only a preference.
 	FromVoters, AnyClusterPort bool
 }
 
@@ -245,8 +246,9 @@ func (l Listener) Addr() string { return joinHostPort(l.Host, l.Port) }
 // String is NAME://host:port, the form of the listeners option.
 func (l Listener) String() string { return l.Name + "://" + l.Addr() }
 
-// ParseBroker converts the static settings, canonical or as written, to typed ones. It refuses invalid and unsupported
-// settings (*ValueError and *ConflictError, joined), and warns about those that have no effect.
+// ParseBroker converts the static settings, canonical or as written, to typed ones. It rejects
+// invalid and unsupported settings (*ValueError and *ConflictError, joined), and warns about those
+// that have no effect.
 func ParseBroker(static map[string]string) (*Broker, []Warning, error) {
 	return ResolveBroker(Layers{Static: static})
 }

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// ResolveBroker is ParseBroker with the settings made at run time on top. Listeners, directories and whatever else is
-// read-only come from l.Static alone.
+// ResolveBroker is like ParseBroker, but dynamic settings override the static ones. Listeners,
+// directories and other read-only settings come only from l.Static.
 func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	p := &brokerParser{layers: &l, scope: ScopeBroker}
 	p.checkAll(l.Static)
@@ -107,7 +107,7 @@ var kafkaAuthorizers = []string{
 	"kafka.security.auth.SimpleAclAuthorizer",
 }
 
-// rejectJavaPlugins refuses settings that name a Java plug-in, such as an authorizer. Karst cannot
+// rejectJavaPlugins rejects settings that name a Java plug-in, such as an authorizer. Karst cannot
 // run the class, and ignoring it would silently drop the rules that it enforces.
 func (p *brokerParser) rejectJavaPlugins() {
 	authorizer := p.string("authorizer.class.name")

@@ -216,7 +216,7 @@ func TestParseBrokerRejectsInvalidSettings(t *testing.T) {
 		{"node.id=1;broker.id=2", "node.id and broker.id"},
 		{"num.partitions=0", "Invalid value 0 for configuration num.partitions"},
 		{"default.replication.factor=0", "Invalid value 0 for configuration default.replication.factor"},
-		{"ssl.client.auth=maybe", "Invalid value maybe for configuration ssl.client.auth"}, // also where nothing reads it yet
+		{"ssl.client.auth=maybe", "Invalid value maybe for configuration ssl.client.auth"}, // even where nothing reads it yet
 		{"log.cleaner.min.compaction.lag.ms=9;log.cleaner.max.compaction.lag.ms=8", "min.compaction.lag.ms is larger"},
 		{"max.connections.per.ip.overrides=a", "Invalid value a for configuration max.connections.per.ip.overrides"},
 		{"karst.bootstrap=true;karst.bootstrap.expect=3", "karst.bootstrap and karst.bootstrap.expect"},

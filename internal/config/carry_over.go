@@ -7,37 +7,41 @@ import (
 	"strings"
 )
 
-// A mirror, a restore and an import take settings to another cluster, whose defaults may differ.
-// The columns "carry" and "weaker" of options.tsv decide for all of them, so that nobody can add a
-// setting without saying how it travels.
+// A mirror, a restore and an import carry settings over to another cluster, whose defaults may
+// differ. All three follow the columns "carry" and "weaker" of options.tsv, so a setting cannot be
+// added without defining whether it is carried over.
 
-// CarryPolicy says how a setting travels to another cluster. Each kind goes at least as far as the one
-// before it.
+// CarryPolicy defines when a setting is carried over to another cluster. Each policy applies in at
+// least the cases of the one before it.
 type CarryPolicy int8
 
-// The ways in which a setting travels.
+// The carry policies.
 const (
-	// CarryNever: the setting belongs to work of the old cluster, such as a reassignment.
+	// CarryNever is for a setting that belongs to an operation in the old cluster, such as a
+	// reassignment.
 	CarryNever CarryPolicy = iota + 1
-	// CarryOnRestoreWithStore is CarryOnRestore for a setting that a cluster without an object store refuses.
+	// CarryOnRestoreWithStore is like CarryOnRestore, for a setting that a cluster without an
+	// object store rejects.
 	CarryOnRestoreWithStore
-	// CarryOnRestore: each site's operator chooses. A restore and an import replace a site, and take the
-	// setting along. A mirror does not.
+	// CarryOnRestore is for a setting that each site's operator chooses. A restore and an import
+	// replace a site, so they carry the setting over. A mirror does not.
 	CarryOnRestore
-	// CarryOverridable is CarryIfSet, but a copy may have its own value while its source has none.
+	// CarryOverridable is like CarryIfSet, but a mirror topic may have its own value while its
+	// source has none.
 	CarryOverridable
-	// CarryIfSet: the setting travels if it is set on the topic or group itself.
+	// CarryIfSet carries a setting over if it is set on the topic or group itself.
 	CarryIfSet
-	// CarryWithDefault: the value travels even if it is only a default of the brokers.
+	// CarryWithDefault carries the value over even if it is only a default of the brokers.
 	CarryWithDefault
-	// CarryRetention is CarryWithDefault for a setting with which another value can remove more records.
+	// CarryRetention is like CarryWithDefault, for a setting where a different value can delete
+	// more records.
 	CarryRetention
 )
 
 var carryWords = [...]string{"", "never", "object store", "site", "choice", "own", "keep", "records"}
 
-// CarryPolicyOf returns how a setting travels. An unknown one counts as CarryIfSet, so that the cluster
-// which gets it either takes it or says why not.
+// CarryPolicyOf returns the carry policy of a setting. An unknown setting counts as CarryIfSet, so
+// that the destination cluster either accepts it or returns an error.
 func CarryPolicyOf(s Scope, name string) CarryPolicy {
 	if o, ok := find(s, name); ok {
 		return o.carry
@@ -48,16 +52,16 @@ func CarryPolicyOf(s Scope, name string) CarryPolicy {
 // Mirrored reports whether a mirror copies the setting.
 func (c CarryPolicy) Mirrored() bool { return c >= CarryOverridable }
 
-// Restored reports whether the setting goes to a cluster that replaces the old one.
+// Restored reports whether the setting is carried over to a cluster that replaces the old one.
 func (c CarryPolicy) Restored(hasStore bool) bool {
 	return c > CarryOnRestoreWithStore || c == CarryOnRestoreWithStore && hasStore
 }
 
-// WithDefault reports whether a default of the old brokers travels too.
+// WithDefault reports whether a default of the old brokers is carried over too.
 func (c CarryPolicy) WithDefault() bool { return c >= CarryWithDefault }
 
-// WeakeningEffect returns, as a clause, what clients lose if a setting has the value here and no longer the
-// value there. It returns "" if they lose nothing, or if a value is invalid.
+// WeakeningEffect returns a clause that describes the guarantee which clients lose if the setting's
+// value is here instead of there. It returns "" if they lose none, or if a value is invalid.
 func (o Option) WeakeningEffect(here, there string) (harm string) {
 	when, harm, _ := strings.Cut(o.weaker, ": ")
 	here, hereErr := o.Canonical(here)

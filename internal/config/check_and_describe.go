@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// ReadOnlyError refuses to change an option while the broker runs.
+// ReadOnlyError is returned for an option that cannot be changed while the broker runs.
 type ReadOnlyError struct {
 	Name   string
 	Reason string
@@ -17,8 +17,9 @@ type ReadOnlyError struct {
 // Error returns a sentence that begins with the reason, in Kafka's wording.
 func (e *ReadOnlyError) Error() string { return e.Reason + ": [" + e.Name + "]" }
 
-// CheckTopic checks the whole set of a topic's own settings, one by one and together with the inherited values (l.Topic is
-// ignored). The error is the first in order of names: *UnknownError, *ValueError or *ConflictError.
+// CheckTopic validates all of a topic's own settings, individually and together with the inherited
+// values (l.Topic is ignored). It returns the first error in the order of names: *UnknownError,
+// *ValueError or *ConflictError.
 func CheckTopic(l Layers, set map[string]string) error {
 	if err := checkKnown(ScopeTopic, set); err != nil {
 		return err
@@ -33,7 +34,7 @@ func CheckTopic(l Layers, set map[string]string) error {
 func checkKnown(s Scope, set map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(set)) {
 		o, ok := find(s, name)
-		if !ok || o.Treatment == Hidden && s != ScopeGroup { // Kafka takes its internal group options
+		if !ok || o.Treatment == Hidden && s != ScopeGroup { // Kafka accepts its internal group options
 			return &UnknownError{Scope: s, Name: name, Suggest: Suggest(s, name)}
 		}
 		if err := o.Check(set[name]); err != nil {
@@ -115,9 +116,9 @@ func (l *Layers) checkBounds(name string) error {
 	return nil
 }
 
-// CheckBroker checks one setting that is to be made for a broker at run time, or for the whole cluster. A name that is
-// not known is admitted, as Kafka does, since it may be meant for a later version. The error is a *ReadOnlyError or a
-// *ValueError; Kafka answers both with INVALID_REQUEST. It answers a *ConflictError with INVALID_CONFIG.
+// CheckBroker validates one dynamic setting for a broker, or for the whole cluster. As in Kafka, an
+// unknown name is accepted, since it may be meant for a later version. For a *ReadOnlyError or a
+// *ValueError, Kafka responds with INVALID_REQUEST, and for a *ConflictError with INVALID_CONFIG.
 func CheckBroker(name, value string, wholeCluster bool) error {
 	if err := CheckBrokerName(name, wholeCluster); err != nil {
 		return err
@@ -218,7 +219,7 @@ func (l *Layers) DescribeBroker() []Value {
 	return out
 }
 
-// DescribeClusterDefault returns what is set at run time for all brokers, by name.
+// DescribeClusterDefault returns the dynamic cluster-wide defaults, sorted by name.
 func (l *Layers) DescribeClusterDefault() []Value {
 	only := Layers{ClusterDefault: l.ClusterDefault, Brokers: l.Brokers}
 	var out []Value

@@ -6,17 +6,17 @@ import (
 	"strings"
 )
 
-// Each broker has a file of its own, so brokers can have different defaults. Where a default
-// decides what is deleted, Layers gives the value of the broker that keeps most. One forgotten line
-// then deletes nothing.
+// Each broker has its own configuration file, so brokers can have different defaults. For a default
+// that controls what is deleted, Layers returns the value of the broker that retains the most. A
+// line that is missing from one broker's file therefore deletes no data.
 
 // ComparedDefault is a default that should be the same on all brokers.
 type ComparedDefault struct {
 	Scope Scope
 	Name  string
-	// ControlsDeletion says that the value decides what is deleted, so that the longest life is in force.
-	// It is also set for the topic policy, of which the strictest values apply. Otherwise the value
-	// decides what is promised, and each broker uses its own.
+	// ControlsDeletion is set if the value determines what is deleted, so that the longest
+	// retention of all brokers applies. It is also set for the topic policy, of which the strictest
+	// values apply. Otherwise the value affects only guarantees, and each broker uses its own.
 	ControlsDeletion bool
 }
 
@@ -66,8 +66,8 @@ var compared = []ComparedDefault{
 // ComparedDefaults lists the defaults that should be the same on all brokers.
 func ComparedDefaults() []ComparedDefault { return slices.Clone(compared) }
 
-// BrokerNames returns the names under which a broker can set the default. The first has the unit
-// of Value.
+// BrokerNames returns the names under which a broker can set the default. The first name has the
+// unit in which Value returns it.
 func (c ComparedDefault) BrokerNames() []string {
 	if c.Scope == ScopeBroker {
 		return []string{c.Name}
@@ -75,7 +75,8 @@ func (c ComparedDefault) BrokerNames() []string {
 	return mustFind(c.Scope, c.Name).Synonyms
 }
 
-// Value returns the value that l gives the default, in one spelling for each meaning, and its layer.
+// Value returns the effective value of the default in l, and the layer that sets it. The value is
+// normalized, so that equivalent values compare equal.
 func (c ComparedDefault) Value(l Layers) (string, Source) {
 	o := mustFind(c.Scope, c.Name)
 	value, _, source := l.effectiveValue(o)
@@ -88,7 +89,8 @@ func (c ComparedDefault) Value(l Layers) (string, Source) {
 	return value, source
 }
 
-// ComparedSettings returns the part of a broker's static settings that the other brokers need.
+// ComparedSettings returns the subset of a broker's static settings that other brokers need to
+// compare their defaults.
 func ComparedSettings(static map[string]string) map[string]string {
 	part := map[string]string{}
 	for _, c := range compared {
@@ -101,10 +103,11 @@ func ComparedSettings(static map[string]string) map[string]string {
 	return part
 }
 
-// Peer holds the layers that another broker does not share with this one.
+// Peer holds another broker's own layers: its dynamic per-broker settings and its static settings.
 type Peer struct{ Broker, Static map[string]string }
 
-// longerRetentionAtPeer returns the value that is in force if another broker would keep more than this one.
+// longerRetentionAtPeer returns the effective value of an option if another broker's value retains
+// more data than this broker's.
 func (l *Layers) longerRetentionAtPeer(o *Option) (value string, src Source, found bool) {
 	if l.Peers == nil || !slices.ContainsFunc(compared, func(c ComparedDefault) bool { return c.ControlsDeletion && c.Name == o.Name }) {
 		return "", 0, false
@@ -120,7 +123,7 @@ func (l *Layers) longerRetentionAtPeer(o *Option) (value string, src Source, fou
 		if o.Name == policyOption {
 			own, _, ownSource := best.effectiveValue(o)
 			if its, _, source := other.effectiveValue(o); sortedList(its) != sortedList(own) {
-				return "", min(source, ownSource), true // each policy removes what the other keeps
+				return "", min(source, ownSource), true // each policy deletes records that the other retains
 			}
 		} else if other.retentionRank(o) > best.retentionRank(o) {
 			best, found = other, true
@@ -131,7 +134,8 @@ func (l *Layers) longerRetentionAtPeer(o *Option) (value string, src Source, fou
 }
 
 // SetOnAllBrokers reports whether every broker sets a compared broker option. If the built-in
-// default keeps more than any value, one broker that leaves the option unset keeps it in effect.
+// default retains more than any value, it stays in effect as long as one broker leaves the option
+// unset.
 func (l *Layers) SetOnAllBrokers(name string) bool {
 	o := mustFind(ScopeBroker, name)
 	isDefault := func(p Peer) bool {
@@ -142,13 +146,13 @@ func (l *Layers) SetOnAllBrokers(name string) bool {
 	return !isDefault(Peer{l.Broker, l.Static}) && (l.Peers == nil || !slices.ContainsFunc(l.Peers(), isDefault))
 }
 
-// unlimitedRank is the life of a setting without a limit.
+// unlimitedRank is the retentionRank of a setting without a limit.
 const unlimitedRank = math.MaxUint64
 
-// retentionRank returns a number that is larger the more an option's value keeps.
+// retentionRank orders the values of an option: the more data a value retains, the higher its rank.
 func (l *Layers) retentionRank(o *Option) uint64 {
 	p := parser{layers: l, scope: o.Scope}
-	if o.Type == TypeBoolean { // backups keep more if they are on, the cleaner if it is off
+	if o.Type == TypeBoolean { // enabled backups and a disabled cleaner retain more
 		if p.bool(o.Name) == (o.Name == backupOption) {
 			return 1
 		}

@@ -16,8 +16,8 @@ func absolutePath(dir string) string {
 	return filepath.Clean(dir)
 }
 
-// CheckCordon refuses a change of a broker's settings that brings an idle cordon. l holds the
-// broker's other settings.
+// CheckCordon rejects a change of a broker's settings that introduces an ineffective
+// cordoned.log.dirs; see IneffectiveCordon. l holds the broker's other settings.
 func CheckCordon(l Layers, before, after map[string]string) error {
 	value := after[cordonOption]
 	l.Broker = after
@@ -27,9 +27,9 @@ func CheckCordon(l Layers, before, after map[string]string) error {
 	return nil
 }
 
-// IneffectiveCordon reports a cordoned.log.dirs that does not do what it says: it names an unknown
-// directory, or all of them. The controller places replicas without regard to this setting, so the
-// broker must keep a directory for them.
+// IneffectiveCordon reports a cordoned.log.dirs that cannot have its intended effect, because it
+// names an unknown directory or all directories. The controller ignores this setting when it places
+// replicas, so the broker must keep one directory available for them.
 func (l *Layers) IneffectiveCordon() (problem Outdated, found bool) {
 	_, dirs := Directories(l.Static)
 	open, p := slices.Clone(dirs), parser{layers: l, scope: ScopeBroker}

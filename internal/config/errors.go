@@ -1,7 +1,7 @@
 package config
 
-// ValueError refuses a value. Its text is what a client sees beside INVALID_CONFIG; Kafka's clients and tools look for
-// "Invalid value".
+// ValueError reports an invalid value. Its text is the message that a client receives with
+// INVALID_CONFIG; Kafka's clients and tools look for "Invalid value".
 type ValueError struct {
 	Name, Value string
 	Null        bool   // there was no value at all
@@ -25,14 +25,14 @@ func (e *ValueError) Error() string {
 	return s + ": " + e.Reason
 }
 
-// UnknownError refuses a name that is no option of the scope.
+// UnknownError reports a name that is not an option of the scope.
 type UnknownError struct {
 	Scope   Scope
 	Name    string
 	Suggest string // the nearest known name, or empty
 }
 
-// Error is Kafka's sentence, with the nearest known name when there is one.
+// Error returns Kafka's message, with the nearest known name if there is one.
 func (e *UnknownError) Error() string {
 	s := "Unknown " + e.Scope.String() + " config name: " + e.Name
 	if e.Suggest != "" {
@@ -41,7 +41,7 @@ func (e *UnknownError) Error() string {
 	return s
 }
 
-// ConflictError refuses values that are valid individually but not together.
+// ConflictError reports values that are valid individually but not together.
 type ConflictError struct {
 	Names  []string
 	Reason string

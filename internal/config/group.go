@@ -53,14 +53,15 @@ type ShareGroup struct {
 	Delay         time.Duration // karst.share.delivery.delay.ms
 }
 
-// The settings that make records of a share group wait.
+// The settings that delay the delivery of records to a share group.
 const (
 	ShareBackoff    = "karst.share.retry.backoff.ms"
 	ShareMaxBackoff = "karst.share.retry.backoff.max.ms"
 	ShareDelay      = "karst.share.delivery.delay.ms"
 )
 
-// The settings with which a group names its dead-letter topic, and that topic accepts the letters.
+// The group setting that names a dead-letter topic, and the topic setting that allows dead-letter
+// records to be written to it.
 const (
 	DeadLetterTopic  = "errors.deadletterqueue.topic.name"
 	DeadLetterEnable = "errors.deadletterqueue.group.enable"
@@ -197,8 +198,8 @@ func (p *parser) assignors(kind string) (known, plugins []string) {
 	return known, plugins
 }
 
-// warnOfGroupDefaults reports group.* options that cannot work as written. They are no errors, because a file that an
-// earlier release accepted must still start the broker.
+// warnOfGroupDefaults reports group.* options that cannot work as written. They are only warnings,
+// because a file that an earlier release accepted must still start the broker.
 func (p *brokerParser) warnOfGroupDefaults() {
 	for _, kind := range []string{"consumer", "share", "streams"} {
 		prefix := "group." + kind

@@ -68,7 +68,8 @@ func isGroupBound(name string) bool {
 	return false
 }
 
-// testOfGroupOption names the test of a bound. A group's option and its default fill the same field, so a test may name either.
+// testOfGroupOption returns the name of the test that covers a group option or bound. A group's
+// option and its default fill the same field, so a test may name either.
 func testOfGroupOption(o Option, named map[string]bool) string {
 	own := strings.TrimPrefix(o.Name, "group.")
 	if _, ofGroup := find(ScopeGroup, own); ofGroup && (named[own] || named["group."+own]) {

@@ -5,12 +5,12 @@ import (
 	"strings"
 )
 
-// HTTPListener is the HTTP port's key in Broker.Security, and its name in settings, logs and metrics.
-// The names of client listeners are in upper case, so it cannot collide with one of them.
+// HTTPListener is the HTTP port's key in Broker.Security, and its name in settings, logs and
+// metrics. The names of client listeners are in upper case, so it cannot collide with one of them.
 const HTTPListener = "http"
 
-// HTTPPort is an additional HTTP port. It uses the same certificates and logins as the main HTTP
-// port, HTTPListener.
+// HTTPPort is an additional HTTP port. It uses the same certificates and authentication as the main
+// HTTP port, HTTPListener.
 type HTTPPort struct {
 	Addr string // host:port; empty: not opened
 	TLS  bool
@@ -20,7 +20,7 @@ type HTTPPort struct {
 type SingleSignOn struct {
 	ClientID, ClientSecret string
 	Scopes                 []string
-	RedirectURL            string // empty: at the address that the browser has used
+	RedirectURL            string // empty: derived from the address that the browser has used
 }
 
 // CutHTTPScheme splits a value of karst.http.addr into HOST:PORT and whether the port uses TLS.
@@ -40,7 +40,8 @@ func checkHTTPAddress(value string) string {
 	return checkAddress(addr)
 }
 
-// origin returns SCHEME://HOST[:PORT] as a browser sends it, or "" if written is no origin.
+// origin returns SCHEME://HOST[:PORT] as a browser sends it, or "" if written is not a valid
+// origin.
 func origin(written string) string {
 	scheme, host, _ := strings.Cut(strings.ToLower(strings.TrimSuffix(written, "/")), "://")
 	usual, known := map[string]string{"http": ":80", "https": ":443"}[scheme]
@@ -93,7 +94,8 @@ func (p *brokerParser) http(b *Broker) {
 	}
 }
 
-// warnOfUnusedTokenSettings is for an HTTP port that checks tokens as the listeners do.
+// warnOfUnusedTokenSettings warns about OAUTHBEARER settings of the HTTP port that have no effect,
+// because the port validates tokens with the settings of the client listeners.
 func (p *brokerParser) warnOfUnusedTokenSettings() {
 	prefix := ListenerPrefix(HTTPListener)
 	for _, o := range p.layers.BrokerOptions() {
@@ -143,11 +145,10 @@ func (s prefixedOptions) httpTokens() *SASL {
 	return tokens
 }
 
-// httpTLS reads the TLS settings of the HTTP port. They differ from a listener's in when
-// client certificates are requested. Health probes have none, so the broker-wide
-// ssl.client.auth never makes one mandatory. And a certificate logs its owner in, so that
-// setting applies only if a listener already maps the same certificates to the same
-// principals.
+// httpTLS reads the TLS settings of the HTTP port. They differ from a listener's in when client
+// certificates are requested. Health probes have no certificate, so the broker-wide ssl.client.auth
+// never makes one mandatory. And because a certificate authenticates its owner, that setting
+// applies only if a listener already maps the same certificates to the same principals.
 func (s prefixedOptions) httpTLS(b *Broker) *TLS {
 	const clientAuth = "ssl.client.auth"
 	t := s.tlsSettings()

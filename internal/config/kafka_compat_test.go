@@ -9,8 +9,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// described is one line of testdata/kafka-*.tsv: what Apache Kafka 4.4 answered to DescribeConfigs, as name, value, source,
-// read-only, sensitive, type, and synonyms as source:name=value. \N is null.
+// described is one line of testdata/kafka-*.tsv, which holds DescribeConfigs responses of Apache
+// Kafka 4.4: name, value, source, read-only, sensitive, type, and synonyms as source:name=value. \N
+// is null.
 type described struct {
 	Name, Value         string
 	Null                bool
@@ -59,7 +60,7 @@ func describedBy(v Value) described {
 	}
 }
 
-// static finds what Kafka's file said, in the synonyms with source 4.
+// static recovers Kafka's static settings from the synonyms with source 4.
 func static(rows map[string]described) map[string]string {
 	out := map[string]string{}
 	for name, d := range rows {
@@ -73,7 +74,8 @@ func static(rows map[string]described) map[string]string {
 	return out
 }
 
-// intendedDifferences names the broker options for which Karst answers otherwise on purpose.
+// intendedDifferences lists the broker options that Karst deliberately describes differently from
+// Kafka.
 var intendedDifferences = map[string]string{
 	"listeners":                      "default is the loopback interface; cannot be changed at run time",
 	"listener.security.protocol.map": "cannot be changed at run time",
@@ -115,12 +117,12 @@ func TestDescribeConfigsMatchesKafka(t *testing.T) {
 	kafka := readDescribed(t, "kafka-broker.tsv")
 	l := Layers{
 		Static:         static(kafka),
-		ClusterDefault: map[string]string{"min.insync.replicas": "1"}, // Kafka keeps it there by itself (KIP-966)
+		ClusterDefault: map[string]string{"min.insync.replicas": "1"}, // Kafka sets this automatically (KIP-966)
 	}
 	t.Run("broker", func(t *testing.T) { compareBroker(t, "kafka-broker.tsv", l, nil) })
 	t.Run("topic", func(t *testing.T) {
 		compareResource(t, "kafka-topic.tsv", l.DescribeTopic(), "retention.ms")
-		v, _ := l.TopicValue("retention.ms") // Kafka says "default" and no synonyms
+		v, _ := l.TopicValue("retention.ms") // Kafka reports "default" and no synonyms
 		want := described{
 			Name: "retention.ms", Value: "86400000", Source: SourceStatic, Type: TypeLong,
 			Synonyms: "4:log.retention.hours=24 5:log.retention.hours=168",
@@ -186,7 +188,7 @@ func TestDescribeConfigsShowsWhereAValueComesFrom(t *testing.T) {
 	for _, v := range l.DescribeClusterDefault() {
 		want, got := kafka[v.Option.Name], describedBy(v)
 		if v.Option.Type == TypeUnknown {
-			got.ReadOnly = true // the handler's to say
+			got.ReadOnly = true // the request handler sets this
 		}
 		if d := cmp.Diff(want, got); d != "" {
 			t.Errorf("%s (-kafka +karst):\n%s", v.Option.Name, d)

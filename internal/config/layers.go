@@ -22,11 +22,11 @@ const (
 	SourceGroup          Source = 8
 )
 
-// Layers are the settings in force, most specific first. The maps are read only and may be nil; the values in them are
-// in any spelling that Option.Canonical accepts.
+// Layers holds the layers of settings that determine effective values, the most specific first. The
+// maps are read-only and may be nil. Their values may have any form that Option.Canonical accepts.
 type Layers struct {
-	Topic, Group   map[string]string // set for the topic or group asked about
-	ClientMetrics  map[string]string // set for the client metrics subscription asked about
+	Topic, Group   map[string]string // of the topic or group being resolved
+	ClientMetrics  map[string]string // of the client metrics subscription being resolved
 	Broker         map[string]string // set at run time for this broker
 	ClusterDefault map[string]string // set at run time for all brokers
 	Static         map[string]string // file, environment, flags
@@ -44,7 +44,7 @@ type Layers struct {
 type Value struct {
 	Option   Option
 	Value    string // canonical; empty when Null
-	Text     string // see Option.Text, if it was set under this very name; else Value
+	Text     string // see Option.Text, if it was set under this exact name; else Value
 	Null     bool
 	Source   Source
 	Synonyms []Synonym // most specific first, each with its own name and unit
@@ -137,7 +137,7 @@ func (l *Layers) BrokerValue(name string) (v Value, ok bool) {
 	for len(v.Synonyms) > 0 && v.Synonyms[0].Name != name {
 		v.Synonyms = v.Synonyms[1:] // less specific names appear only below the requested one
 	}
-	if o.Sensitive { // an empty secret is shown, or it would pass for one that protects something
+	if o.Sensitive { // an empty secret is displayed, or it would look like a real one
 		v.Value, v.Null = "", v.Null || strings.TrimSpace(v.Value) != ""
 	}
 	v.Text = v.Value
@@ -147,9 +147,10 @@ func (l *Layers) BrokerValue(name string) (v Value, ok bool) {
 	return v, true
 }
 
-// BrokerInt returns the number that is in force for a broker option. The default replaces a value
-// that is no number: a release that did not know the option has stored it without a check.
-// Like BrokerDuration and BrokerBool, it panics for a name that is not in the table of options.
+// BrokerInt returns the effective value of a numeric broker option. It returns the default if the
+// value is not a number, which a release that did not know the option may have stored without
+// validation. Like BrokerDuration and BrokerBool, it panics for a name that is not in the table of
+// options.
 func (l *Layers) BrokerInt(name string) int64 {
 	o := mustFind(ScopeBroker, name)
 	v, _, _ := l.effectiveValue(o)

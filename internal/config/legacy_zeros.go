@@ -7,11 +7,12 @@ import (
 	"time"
 )
 
-// Earlier releases took 0 for "no limit" in a few options where Kafka takes it literally. An upgrade
-// must not stop producers, lock out clients or delete records, so a 0 that such a release stored,
-// or that stands in a broker's file, keeps its old meaning and is reported as Outdated. A command
-// stores 0 as exactZero instead, which means what it means in Kafka. The difference is in the text,
-// so it needs no new command in the metadata log, and earlier releases still read the value.
+// Earlier releases interpreted 0 as "no limit" in a few options where Kafka takes it literally. An
+// upgrade must not stop producers, lock out clients or delete records. So a legacy zero, which is a
+// 0 that such a release stored or that is in a broker's file, keeps its old meaning and is reported
+// as Outdated. A 0 that a client sets now is stored as exactZero, which has Kafka's meaning. The
+// two differ only in their text, so the metadata log needs no new command, and earlier releases can
+// still read the value.
 
 // exactZero is the stored spelling of a 0 that really means zero. It differs from a stored "0",
 // which keeps the meaning that earlier releases gave it. Clients see "0".
@@ -29,12 +30,12 @@ func hasExactZero(name string) bool {
 type Outdated struct {
 	Name   string // the option that holds the value
 	Source Source
-	Reason string // how it is read here: a clause in lower case, without secrets
+	Reason string // how Karst interprets it: a clause in lower case, without secrets
 	Fix    string // what to write instead
-	Set    string // for a zero, the NAME=VALUE words that say what it means today
+	Set    string // for a zero, the NAME=VALUE settings that have the same effect
 }
 
-// Error names the option, says how its value is read, and says what to write in its place.
+// Error names the option, explains how its value is interpreted, and suggests a replacement.
 func (o Outdated) Error() string { return o.Name + ": " + o.Reason + "; " + o.Fix }
 
 // storedSetting returns the setting that gives an option its value, as it is stored.
@@ -67,8 +68,8 @@ func (p *parser) hasLegacyZeros() bool {
 	return p.isLegacyZero("retention.bytes") && p.isLegacyZero("retention.ms")
 }
 
-// maxBatchBytes reads max.message.bytes. It never returns 0, which package batch takes for no
-// limit: a literal 0 becomes 1, into which no batch fits either.
+// maxBatchBytes reads max.message.bytes. It never returns 0, which package batch treats as no
+// limit. A literal 0 becomes 1, into which no batch fits either.
 func (p *parser) maxBatchBytes() int32 {
 	if p.isLegacyZero("max.message.bytes") {
 		return math.MaxInt32
@@ -76,8 +77,8 @@ func (p *parser) maxBatchBytes() int32 {
 	return max(1, p.int32("max.message.bytes"))
 }
 
-// retentionLimits reads retention.bytes and retention.ms. It never returns two zeros, which a
-// log takes for no limit.
+// retentionLimits reads retention.bytes and retention.ms. It never returns two zeros, which a log
+// treats as no limit.
 func (p *parser) retentionLimits() (bytes int64, age time.Duration) {
 	bytes, age = max(-1, p.int64("retention.bytes")), p.duration("retention.ms")
 	switch {
@@ -101,7 +102,8 @@ func (p *parser) maxConnectionsPerIP() int32 {
 const perIPOption, overridesOption = "max.connections.per.ip", "max.connections.per.ip.overrides"
 
 // Outdated lists the effective settings whose value 0 is still interpreted as earlier releases did.
-// It includes a topic's settings if l.Topic is set; Outdated.Source tells those from the broker's.
+// It includes a topic's settings if l.Topic is set; Outdated.Source distinguishes those from the
+// broker's.
 func (l *Layers) Outdated() (found []Outdated) {
 	topic, broker := &parser{layers: l, scope: ScopeTopic}, &parser{layers: l, scope: ScopeBroker}
 	add := func(s Synonym, reason, fix string) {
@@ -136,7 +138,7 @@ func (l *Layers) Outdated() (found []Outdated) {
 	return found
 }
 
-// CheckConnectionLimits refuses a change of settings that would lock out every client, including
+// CheckConnectionLimits rejects a change of settings that would lock out every client, including
 // the client that could undo the change. l holds the broker's other settings.
 func CheckConnectionLimits(l Layers, before, after map[string]string) error {
 	const total = "max.connections"

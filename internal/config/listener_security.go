@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// ListenerSecurity is the security settings of one listener. Package internal/node/authn checks that they fit together.
+// ListenerSecurity holds the TLS and SASL settings of one listener. Package internal/node/authn checks that
+// they are consistent.
 type ListenerSecurity struct {
 	TLS     *TLS              // nil: plain text
 	SASL    *SASL             // nil: no SASL
@@ -59,13 +60,14 @@ type OAuth struct {
 	SubjectClaim                 string
 	ClockSkew, MaxLifetime       time.Duration
 	Unsecured                    bool
-	TrustStore                   string   // empty: the system's authorities
-	GroupsClaim                  string   // the same for all listeners; empty: logins have no groups
+	TrustStore                   string   // empty: the system's CAs
+	GroupsClaim                  string   // the same for all listeners; empty: users have no groups
 	SharedUsers                  []string // principals
 	UnverifiedAddress            bool
 }
 
-// Authenticates reports whether a client can log in on any listener, by SASL or with a certificate.
+// Authenticates reports whether any listener authenticates clients, with SASL or with a
+// certificate.
 func (b *Broker) Authenticates() bool {
 	return b.anySecureListener(func(l ListenerSecurity) bool { return l.SASL != nil || l.TLS.ClientAuth != "none" })
 }
@@ -79,7 +81,7 @@ func (b *Broker) anySecureListener(holds func(ListenerSecurity) bool) bool {
 	return false
 }
 
-// ListenerPrefix starts the names of the settings for one listener.
+// ListenerPrefix returns the prefix of the settings for one listener.
 func ListenerPrefix(listener string) string { return listenerPrefix + strings.ToLower(listener) + "." }
 
 // CutListenerPrefix splits the name of a listener's setting into its prefix and the option that it overrides.
@@ -118,7 +120,7 @@ type prefixedOptions struct {
 	prefixes []string
 }
 
-// lookup returns the value in force and the name under which it is set.
+// lookup returns the effective value and the name under which it is set.
 func (s prefixedOptions) lookup(option string) (value, name string) {
 	for _, prefix := range s.prefixes {
 		for _, layer := range s.p.layers.brokerLayers() {
@@ -162,7 +164,8 @@ func (s prefixedOptions) unlessOverridden(option string, alternatives ...string)
 	return s.string(option)
 }
 
-// listenerSecurity reads the settings of each listener into b.
+// listenerSecurity reads the TLS and SASL settings and the connection limit of each listener into
+// b.
 func (p *brokerParser) listenerSecurity(b *Broker) {
 	for _, l := range b.Listeners {
 		s := prefixedOptions{p, []string{ListenerPrefix(l.Name)}}

@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// SecurityProtocols are the names that listener.security.protocol.map maps to.
+// SecurityProtocols returns the valid protocols in listener.security.protocol.map.
 func SecurityProtocols() []string { return []string{"PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"} }
 
-// ParseListener reads [NAME://]HOST:PORT. Without a name it is PLAINTEXT; without a host it is every interface; an IPv6
-// address stands in brackets. The security protocol is not known here.
+// ParseListener parses [NAME://]HOST:PORT. The default name is PLAINTEXT, an empty host means every
+// interface, and an IPv6 address must be in brackets. It does not set the security protocol.
 func ParseListener(s string) (Listener, error) {
 	bad := func(reason string) (Listener, error) {
 		return Listener{}, &ValueError{Name: "listeners", Value: s, Reason: reason}
@@ -73,7 +73,7 @@ func (p *brokerParser) listeners(b *Broker) {
 		return // incomplete lists cannot be compared
 	}
 	if !p.isSet("listeners") && len(advertised) > 0 {
-		b.Listeners = withWildcardHost(advertised) // as the images of Kafka do
+		b.Listeners = withWildcardHost(advertised) // as Kafka's container images do
 	}
 	if len(b.Listeners) == 0 {
 		p.conflict("listeners: at least one client listener is required", "listeners")
@@ -85,7 +85,8 @@ func (p *brokerParser) listeners(b *Broker) {
 	p.setAdvertised(b, advertised)
 }
 
-// controllerNames are the listeners of Kafka's own quorum, which do not serve clients.
+// controllerNames returns the names of Kafka's KRaft controller listeners, which do not serve
+// clients.
 func (p *brokerParser) controllerNames() []string {
 	static := p.layers.Static
 	roles := SplitList(static["process.roles"])

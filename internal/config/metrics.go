@@ -2,15 +2,15 @@ package config
 
 import "time"
 
-// Metrics configures the read model, which is the broker's summary of the cluster's state, and the
-// metrics that are served from it.
+// Metrics configures the cluster view, which is the broker's summary of the cluster's state, and
+// the metrics that are served from it.
 type Metrics struct {
 	Compat            []string // karst.metrics.compat
 	HistoryBytes      int64    // karst.console.history.bytes
 	TelemetryMaxBytes int32    // telemetry.max.bytes
 
 	FindingsInterval    time.Duration // karst.findings.interval.ms
-	FindingsIntervalSet bool          // that setting is given
+	FindingsIntervalSet bool          // whether that setting is given
 }
 
 func (p *parser) metrics() Metrics {

@@ -4,7 +4,7 @@ import "time"
 
 // Mirror holds a broker's settings for mirrors.
 type Mirror struct {
-	Key           string        // karst.mirror.key; empty: secrets are refused
+	Key           string        // karst.mirror.key; empty: secrets are rejected
 	Refresh       time.Duration // mirror.metadata.refresh.interval.ms
 	DeleteDelay   time.Duration // karst.mirror.delete.delay.ms
 	Fetchers      int           // mirror.num.replica.fetchers

@@ -8,23 +8,23 @@ import (
 	"time"
 )
 
-// The settings with the addresses of notifications.
+// The settings for the URLs of the alert webhook and of the heartbeat.
 const (
 	NotifyURL    = "karst.notify.url"
 	HeartbeatURL = "karst.notify.heartbeat.url"
 )
 
-// AcceptedFindings is the setting with the findings whose warnings raise nothing.
+// AcceptedFindings is the setting that lists the findings whose warnings are silenced.
 const AcceptedFindings = "karst.findings.accepted"
 
-// Notify configures the messages about findings. Both addresses are secrets.
+// Notify configures alerts about findings. Both URLs are secrets.
 type Notify struct {
 	URL          string        // karst.notify.url
 	HeartbeatURL string        // karst.notify.heartbeat.url
 	After        time.Duration // karst.notify.after.ms
 }
 
-// HasAddress reports whether anything is to be sent.
+// HasAddress reports whether a webhook or heartbeat URL is set.
 func (n Notify) HasAddress() bool { return n.URL != "" || n.HeartbeatURL != "" }
 
 func (p *parser) notify() Notify {

@@ -1,9 +1,15 @@
-// Package config defines every option of Karst: name, type, default, bounds, who may change it and when, and what Karst does
-// with it. The names, types, defaults and units are those of Apache Kafka 4.4, so that a server.properties file, a topic's
-// settings and an admin client's requests mean the same here; options of our own begin with "karst.".
+// Package config defines every option of Karst: its name, type, default, valid values, update mode
+// and effect. The names, types and units are those of Apache Kafka 4.4, so that a server.properties
+// file, a topic's settings and an admin client's requests mean the same here. Karst's own options
+// begin with "karst.".
 //
-// The package is pure. It checks values and resolves layers of settings. Package internal/node/configload reads files, flags and the
-// environment; package broker answers DescribeConfigs.
+// The options are the rows of options.tsv; see Option and Lookup. Layers resolves an option's
+// effective value from the settings of a topic or group, the dynamic broker settings, the static
+// settings and the default. ParseBroker, ParseTopic and ParseGroup convert the effective values to
+// typed structs, and CheckBroker, CheckTopic and CheckGroup validate changes.
+//
+// The package reads no files. Package internal/node/configload reads files, flags and the environment, and
+// package broker handles DescribeConfigs.
 package config
 
 // Type is how an option's value is written and checked. The numbers are the codes of DescribeConfigs (KIP-569).
@@ -46,7 +52,8 @@ func (s Scope) String() string { return scopeNames[s] }
 
 var scopeNames = [...]string{"", "topic", "broker", "group", "client-metrics"}
 
-// Update says where a value may be changed while the broker runs (KIP-226).
+// Update is an option's dynamic update mode: whether, and at which level, it may be changed while
+// the broker runs (KIP-226).
 type Update int8
 
 // The update modes.
@@ -62,16 +69,17 @@ func (u Update) String() string { return updateNames[u] }
 
 var updateNames = [...]string{"read-only", "per-broker", "cluster-wide", "per-resource"}
 
-// Treatment is what Karst does with an option.
+// Treatment is the extent to which Karst supports an option.
 type Treatment int8
 
 const (
 	// Honour: the option has the same effect as in Kafka.
 	Honour Treatment = iota + 1
-	// NotImplemented: the option is validated, stored and shown, but takes effect only once Karst implements
-	// the feature that Option.Reason names.
+	// NotImplemented: the option is validated, stored and listed, but takes effect only once Karst
+	// implements the feature that Option.Reason names.
 	NotImplemented
-	// Ignore: the option is validated, stored and shown, but has no effect; Option.Reason says why.
+	// Ignore: the option is validated, stored and listed, but has no effect; Option.Reason explains
+	// why.
 	Ignore
 	// Hidden: a Kafka option without a counterpart here (ZooKeeper, KRaft roles, plug-ins). Accepted
 	// in a file without effect, and at run time where Kafka accepts it; not listed, not shown.
@@ -83,10 +91,11 @@ func (t Treatment) String() string { return treatmentNames[t] }
 
 var treatmentNames = [...]string{"", "honoured", "later", "no effect", "hidden"}
 
-// Unit is what a number counts, and so which suffixes its value may carry on input ("7d", "512MiB").
+// Unit is the unit of a numeric option. It determines the suffixes that are accepted on input
+// ("7d", "512MiB").
 type Unit int8
 
-// The units. A value is always kept and answered as a bare number in this unit.
+// The units. A value is always stored and returned as a bare number in its option's unit.
 const (
 	NoUnit Unit = iota
 	Bytes
@@ -109,13 +118,14 @@ type Option struct {
 	// Valid describes the accepted values as Kafka's documentation does, "[0,...]" for example; empty: any of the type.
 	Valid  string
 	Update Update
-	// Synonyms are the broker options that give a topic or group option its default, and for a broker option the names (its
-	// own among them) of the same setting in other units. Within one layer the first that is set wins.
+	// Synonyms are the broker options that give a topic or group option its default. For a broker
+	// option, they are all names of the same setting in different units, including its own. Within
+	// one layer, the first that is set wins.
 	Synonyms []string
 	// Sensitive values never leave the process: not in DescribeConfigs, logs or reports.
 	Sensitive bool
 	Treatment Treatment
-	Reason    string // with NotImplemented: what it waits for; with Ignore and Hidden: why it has no effect
+	Reason    string // NotImplemented: the missing feature; Ignore and Hidden: why it has no effect
 	Doc       string // one sentence
 
 	check  validator

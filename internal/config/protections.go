@@ -7,23 +7,27 @@ import (
 	"strings"
 )
 
-// A protection that is off unless a setting has a value is also off if that value got lost: in a
-// template whose variable was not set, or in a Secret that nobody has filled. So a setting of this
-// kind that is given, but empty, is never taken in silence. The start and changes at run time both
-// ask CheckEmpty, and karst.allow.empty accepts such a value.
+// Some protections, such as ACLs or encryption, are off unless a setting has a value. They are
+// therefore also off if that value was lost, for example in a template whose variable was not set,
+// or in a Secret that nobody has filled in. So such a setting is never silently accepted if it is
+// present but empty. Both startup and dynamic changes call CheckEmpty, and karst.allow.empty
+// permits an empty value.
 //
-// This is not part of each option's valid values, because it depends on other settings whether an
-// empty value turns anything off, and because an empty variable never becomes a setting. Settings
-// that are missing here either allow less when they are empty, or are refused for another reason.
+// This check is not part of each option's valid values, because other settings determine whether an
+// empty value turns anything off, and because an empty environment variable never becomes a
+// setting. Settings that are not listed here either allow less when they are empty, or are rejected
+// for another reason.
 //
-// A protection also ends if its setting is removed. Commands ask DescribeWeakening before they do that.
+// Removing a setting can also turn a protection off. Commands call DescribeWeakening before they
+// remove one.
 
-// protection is what an empty value or a removal can turn off.
+// protection is a safeguard that is turned off if its setting is empty or removed.
 type protection struct {
-	// effect is what follows. It is empty where the option has degrees, and Option.WeakeningEffect says it.
+	// effect describes the consequence. It is empty if the option has several levels of protection,
+	// which Option.WeakeningEffect then describes.
 	effect string
-	// isOff reports whether it follows from an empty value with these settings. It is nil where
-	// only a removal counts.
+	// isOff reports whether an empty value has that effect, given the broker's other settings. It
+	// is nil if only a removal matters.
 	isOff func(*Broker) bool
 }
 
@@ -42,8 +46,8 @@ var (
 	}
 )
 
-// protections are by the setting's name, without the prefix of a listener or a config provider.
-// A topic's setting also stands for the brokers' defaults of it.
+// protections is indexed by the setting's name, without the prefix of a listener or a config
+// provider. The entry of a topic setting also covers the broker defaults for it.
 var protections = map[string]protection{
 	"authorizer.class.name": {"ACLs are not enforced", func(b *Broker) bool {
 		return b.Authenticates() || len(b.Authorization.SuperUsers) > 0 || b.Authorization.AllowIfNoACL
@@ -129,8 +133,8 @@ func anyTLS(holds func(*TLS) bool) func(*Broker) bool {
 	}
 }
 
-// CheckEmpty is for a setting that source has given without a value. It reports whether that turns
-// a protection off, and if so, says which and what to do.
+// CheckEmpty checks a setting for which source has given an empty value. If that turns a protection
+// off, it returns the effect and the fix.
 func (b *Broker) CheckEmpty(name, source string) (problem Outdated, found bool) {
 	option, concerned := name, *b
 	if prefix, base, ok := CutListenerPrefix(name); ok {
@@ -168,7 +172,8 @@ func Protects(s Scope, name string) bool {
 	return protects
 }
 
-// protectionOf also returns the option through which the setting takes effect.
+// protectionOf returns the protection that a setting controls, and the option through which the
+// setting takes effect.
 func protectionOf(s Scope, name string) (_ protection, _ Option, protects bool) {
 	for _, ofTopics := range TopicProtections() {
 		if o := mustFind(ScopeTopic, ofTopics); s == ScopeBroker && slices.Contains(o.Synonyms, name) {

@@ -8,17 +8,17 @@ import (
 // RegistryOwner is the topic option that marks the topic of the built-in schema registry.
 const RegistryOwner = "karst.registry.owner"
 
-// DefaultSchemasTopic is where any schema registry keeps its state, unless it is told otherwise.
+// DefaultSchemasTopic is the topic in which schema registries store their state by default.
 const DefaultSchemasTopic = "_schemas"
 
 // ConfluentJSON is the setting by which JSON keys, patterns and the REST Proxy's fields are treated
 // as Confluent does, and not as releases before 0.4.0 did.
 const ConfluentJSON = "karst.json.confluent"
 
-// InitialLevelKey stores, among the defaults for all brokers, the cluster level of the release that
-// founded the cluster. It is absent in clusters founded before 0.4.0. It is no option, so that a
-// tool which replaces all settings does not change the default of ConfluentJSON, and with it the
-// partitions of keys.
+// InitialLevelKey is the key, among the cluster-wide defaults, of the cluster level at which the
+// cluster was created. It is absent in clusters created before 0.4.0. It is not an option, so that
+// a tool which replaces all settings does not change the default of ConfluentJSON, and with it the
+// partitioning of keys.
 const InitialLevelKey = "karst.cluster.founded"
 
 // TopicSchemas holds a topic's settings about schemas. The zero value is the default.
@@ -34,7 +34,7 @@ type SchemaRule struct {
 	Strategy SubjectStrategy // confluent.{key,value}.subject.name.strategy
 }
 
-// SubjectStrategy says how a subject is named.
+// SubjectStrategy is a subject naming strategy of the schema registry.
 type SubjectStrategy int8
 
 // The strategies, in the order of strategyNames.

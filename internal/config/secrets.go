@@ -33,9 +33,9 @@ func (l *Layers) RedactedBrokerValue(name string) (Value, bool) {
 	return v, ok
 }
 
-// MayBeSecret reports whether a broker's setting must not leave the cluster. Besides the sensitive
-// options, that holds for a value that looks like a key or a login, and for every name that brokers
-// do not describe: it may be a plug-in's password, or a misspelt one.
+// MayBeSecret reports whether a broker's setting must not leave the cluster. That applies to the
+// sensitive options, to a value that looks like a key or credentials, and to every name that
+// brokers do not describe, because it may be a plug-in's password or a misspelt one.
 func MayBeSecret(name, value string) bool {
 	o, known := Lookup(ScopeBroker, name)
 	return !known || o.Treatment == Hidden || o.IsSecretValue(value) || properties.ContainsSecret(value)

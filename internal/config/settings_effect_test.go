@@ -17,7 +17,7 @@ import (
 	"unicode"
 )
 
-// nonDefaultValues are values that differ from the default, where none can be made up.
+// nonDefaultValues holds a valid non-default value for the options for which none can be generated.
 var nonDefaultValues = map[string]string{
 	"authorizer.class.name": "karst", "super.users": "User:admin", "karst.audit.log": "off",
 	"cleanup.policy": "compact", "log.cleanup.policy": "compact", "compression.type": "zstd", "message.timestamp.type": "LogAppendTime",
@@ -55,7 +55,7 @@ var nonDefaultValues = map[string]string{
 	"log.remote.copy.lag.bytes": "5", "remote.copy.lag.ms": "5", "log.remote.copy.lag.ms": "5",
 }
 
-// requiredCompanions are settings without which a value is refused or has no meaning.
+// requiredCompanions holds the other settings without which a value is rejected or has no effect.
 var requiredCompanions = map[string]map[string]string{
 	"listener.security.protocol.map": {"listeners": "OTHER://127.0.0.1:1"},
 	"advertised.listeners":           {"listeners": "PLAINTEXT://127.0.0.1:1234"},
@@ -77,7 +77,7 @@ var requiredCompanions = map[string]map[string]string{
 	"karst.console.oidc.scopes":        {"karst.console.oidc.client.id": "c"},
 }
 
-// nonDefaultValue is a value that an option takes and that is not its default.
+// nonDefaultValue returns a valid value of an option that is not its default.
 func nonDefaultValue(t *testing.T, o *Option) string {
 	if v, ok := nonDefaultValues[o.Name]; ok {
 		return v
@@ -101,7 +101,7 @@ func nonDefaultValue(t *testing.T, o *Option) string {
 	return ""
 }
 
-// TestHonouredTopicSettingsAreParsed: each makes the typed settings differ, and so does the broker's setting of that name.
+// Each honoured topic setting changes the typed settings, and so does its broker default.
 func TestHonouredTopicSettingsAreParsed(t *testing.T) {
 	differs := func(name string, l Layers) {
 		var base Layers
@@ -149,7 +149,7 @@ func TestHonouredTopicSettingsAreParsed(t *testing.T) {
 	}
 }
 
-// TestHonouredBrokerSettingsAreParsed: each makes the typed settings of the broker differ, or is a default of topics.
+// Each honoured broker setting changes the broker's typed settings, or is a default for topics.
 func TestHonouredBrokerSettingsAreParsed(t *testing.T) {
 	ofTopics := map[string]bool{}
 	for _, o := range Options(ScopeTopic) {
@@ -182,7 +182,8 @@ func TestHonouredBrokerSettingsAreParsed(t *testing.T) {
 	}
 }
 
-// readElsewhere are honoured settings that no typed setting holds, and who reads them.
+// readElsewhere lists the honoured settings that no typed setting holds, and the code that reads
+// each.
 var readElsewhere = map[string]string{
 	"leader.replication.throttled.rate":       "cluster/replica, from the image",
 	"follower.replication.throttled.rate":     "cluster/replica, from the image",
@@ -206,8 +207,8 @@ var readElsewhere = map[string]string{
 	"karst.balance.interval.ms": "cluster/autobalance", "karst.balance.throttle.bytes": "cluster/autobalance",
 }
 
-// testedElsewhere are honoured settings whose effect is shown by a test that does not name them: it uses the typed setting, or
-// a flag of kctl serve.
+// testedElsewhere lists the honoured settings whose test does not name them, because it uses the
+// typed setting or a flag of kctl serve.
 var testedElsewhere = map[string]string{
 	"cordoned.log.dirs":                             "TestCordonedDirectoriesGetNoNewLogs",
 	"karst.bootstrap":                               "TestBootstrapAndJoin",
@@ -252,8 +253,8 @@ var testedElsewhere = map[string]string{
 	"replica.socket.timeout.ms":                     "TestFollowerFetchesUseConfiguredSettings",
 }
 
-// dynamicUpdateTests are the settings of a broker that may be changed while it runs, save the defaults of topics, and the test in
-// which that takes effect.
+// dynamicUpdateTests maps each dynamic broker setting, except the defaults for topics, to the test
+// which checks that a change takes effect at run time.
 var dynamicUpdateTests = map[string]string{
 	"cordoned.log.dirs":                              "TestDirectoriesAreCordonedAtRunTime",
 	"follower.replication.throttled.rate":            "TestThrottledReplicaWaitsAndTheOthersDoNot",
@@ -315,7 +316,7 @@ var dynamicUpdateTests = map[string]string{
 	"ssl.truststore.type":            "TestListenerSecurityChangesAtRunTime",
 }
 
-// TestEveryDynamicSettingHasARuntimeTest: a setting that is said to take effect at run time does, in a test.
+// Every setting that is documented as dynamic has a test that changes it at run time.
 func TestEveryDynamicSettingHasARuntimeTest(t *testing.T) {
 	ofTopics := map[string]bool{}
 	for _, o := range Options(ScopeTopic) {
@@ -327,7 +328,7 @@ func TestEveryDynamicSettingHasARuntimeTest(t *testing.T) {
 	for _, o := range Options(ScopeBroker) {
 		by := dynamicUpdateTests[o.Name]
 		if configuresGroups(o.Name) && o.Treatment == Honour && o.Update != ReadOnly {
-			by = "TestGroupDefaultsChangeAtRunTime" // all take the same way, through ParseGroup
+			by = "TestGroupDefaultsChangeAtRunTime" // all are applied through ParseGroup
 		}
 		switch wanted := o.Treatment == Honour && o.Update != ReadOnly && !ofTopics[o.Name]; {
 		case wanted && by == "":
@@ -338,7 +339,8 @@ func TestEveryDynamicSettingHasARuntimeTest(t *testing.T) {
 	}
 }
 
-// TestEveryHonouredSettingHasATest: a test outside of this package names it, or is known to show its effect.
+// Every honoured setting is named by a test outside this package, or is listed with the test of its
+// effect.
 func TestEveryHonouredSettingHasATest(t *testing.T) {
 	all, outside := allTestSources(t)
 	words := map[string]bool{}
@@ -361,7 +363,8 @@ func TestEveryHonouredSettingHasATest(t *testing.T) {
 	}
 }
 
-// allTestSources is what all tests and their scripts say, and those outside of this package.
+// allTestSources returns the text of all tests and test scripts in the repository, and that of
+// those outside this package.
 func allTestSources(t *testing.T) (all, outside string) {
 	t.Helper()
 	var own, others strings.Builder
@@ -395,14 +398,14 @@ func allTestSources(t *testing.T) (all, outside string) {
 	return own.String() + others.String(), others.String()
 }
 
-// unread are fields that nothing reads, and why that is right.
+// unread lists the fields that no other package reads, with the reason.
 var unread = map[string]string{
 	"Broker.AllowEmpty":           "Broker.CheckEmpty reads it",
 	"Replication.UncleanElection": "the controller reads the setting by its name",
 	"Broker.ClusterName":          "Together.Name says the same",
 }
 
-// TestEveryTypedSettingIsRead: a field that nothing outside of this package looks at would be a setting without effect.
+// A field that no code outside this package reads would be a setting without effect.
 func TestEveryTypedSettingIsRead(t *testing.T) {
 	read := map[string]bool{}
 	root := ".."

@@ -123,7 +123,7 @@ func TestSuggest(t *testing.T) {
 	}
 }
 
-// The whole table is read at the first look-up, which a start of the broker pays.
+// The whole table is parsed at the first lookup, so its cost adds to the broker's startup time.
 func BenchmarkParseTable(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {

@@ -16,10 +16,10 @@ type TopicConfig struct {
 	Replication Replication
 	Archive     TopicArchive
 	Schemas     TopicSchemas
-	DeadLetters bool // errors.deadletterqueue.group.enable: share groups may write their dead letters here
+	DeadLetters bool // errors.deadletterqueue.group.enable: share groups may write dead-letter records here
 }
 
-// Retention says what is deleted and when.
+// Retention configures which records are deleted, and when.
 type Retention struct {
 	Delete  bool          // cleanup.policy has delete
 	Compact bool          // cleanup.policy has compact
@@ -29,19 +29,19 @@ type Retention struct {
 	FileDeleteDelay time.Duration
 }
 
-// Segment says when a segment is full, and how its files are made.
+// Segment configures when a segment is rolled, and how its files are created.
 type Segment struct {
 	Bytes              int32         // segment.bytes
 	IndexBytes         int32         // segment.index.bytes
 	IndexIntervalBytes int32         // index.interval.bytes
 	Age                time.Duration // segment.ms
-	Jitter             time.Duration // segment.jitter.ms: at most this much is taken off Age, so that segments do not all roll at once
+	Jitter             time.Duration // segment.jitter.ms: the most that is subtracted from Age, to spread out segment rolls
 	Preallocate        bool
 }
 
-// Flush says when written records are synced to disk.
+// Flush configures when written records are synced to disk.
 type Flush struct {
-	Fsync    bool          // karst.durability=fsync: nothing is acknowledged or shown before it is synced
+	Fsync    bool          // karst.durability=fsync: records are synced before they are acknowledged or visible
 	Messages int64         // flush.messages; math.MaxInt64: never by count
 	Interval time.Duration // flush.ms, or karst.flush.interval.ms while that is at its default; 0: never by time
 }
@@ -58,14 +58,14 @@ type Records struct {
 	HeaderOnly                     bool // karst.record.validation=header: a batch's header and CRC are checked, its records are not
 }
 
-// Compaction says how a compacted topic is cleaned.
+// Compaction configures the cleaning of a compacted topic.
 type Compaction struct {
 	MinDirtyRatio   float64       // min.cleanable.dirty.ratio
 	DeleteRetention time.Duration // delete.retention.ms: how long tombstones stay
 	MinLag, MaxLag  time.Duration // min.compaction.lag.ms, max.compaction.lag.ms
 }
 
-// Replication says how many replicas must have a record, and who may lead.
+// Replication configures the minimum ISR size, unclean leader election and replication throttles.
 type Replication struct {
 	MinInsyncReplicas int32 // 0 if it is not set; see Layers.ConfiguredMinISR
 	UncleanElection   bool

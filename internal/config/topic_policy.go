@@ -29,8 +29,8 @@ func (p TopicPatterns) Match(topic string) bool {
 	return slices.ContainsFunc(p, func(re *regexp.Regexp) bool { return re.FindString(topic) == topic })
 }
 
-// ProtectedTopics returns the patterns that are in effect. It skips an invalid pattern, which a
-// release that did not know the setting may have stored.
+// ProtectedTopics returns the effective patterns. It skips an invalid pattern, which a release that
+// did not know the setting may have stored.
 func (l *Layers) ProtectedTopics() (patterns TopicPatterns) {
 	list, _, _ := l.effectiveValue(mustFind(ScopeBroker, ProtectedTopics))
 	for _, expr := range SplitList(list) {

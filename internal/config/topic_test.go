@@ -171,7 +171,7 @@ func TestCheckTopic(t *testing.T) {
 			}
 		})
 	}
-	// Together with what the broker says.
+	// The settings are also checked against the broker's defaults.
 	around := Layers{Static: map[string]string{"log.cleaner.max.compaction.lag.ms": "5"}}
 	var conflict *ConflictError
 	if err := CheckTopic(around, map[string]string{"min.compaction.lag.ms": "6"}); !errors.As(err, &conflict) {

@@ -8,13 +8,13 @@ import (
 	"time"
 )
 
-// FirstUser is a user that the broker creates at its start, unless it exists.
+// FirstUser is a user that the broker creates at startup, unless it exists.
 type FirstUser struct {
 	Name, Password string
 	Admin          bool // it gets ACLs that allow everything
 }
 
-// DelegationTokens are the settings of delegation tokens.
+// DelegationTokens holds the settings of delegation tokens.
 type DelegationTokens struct {
 	SecretKey     string        // delegation.token.secret.key; empty: tokens are disabled
 	Expiry        time.Duration // delegation.token.expiry.time.ms
@@ -22,7 +22,8 @@ type DelegationTokens struct {
 	CheckInterval time.Duration // delegation.token.expiry.check.interval.ms
 }
 
-// Quotas are the settings of rate limits. The quotas of clients are in the metadata log.
+// Quotas holds the broker's settings for quotas and connection rates. The client quotas themselves
+// are stored in the metadata log.
 type Quotas struct {
 	Windows         int32         // quota.window.num
 	Window          time.Duration // quota.window.size.seconds
@@ -70,8 +71,8 @@ func (p *brokerParser) firstUsers(listeners []Listener) (users []FirstUser) {
 	} else if admin.Name != "" {
 		users = append(users, admin)
 	}
-	// The client users are ignored unless a listener uses SASL. Bitnami's compose files often name
-	// client users although no listener asks for a login.
+	// The client users are ignored unless a listener uses SASL. Bitnami's compose files often list
+	// client users although no listener requires authentication.
 	if !slices.ContainsFunc(listeners, func(l Listener) bool { return strings.HasPrefix(l.Protocol, "SASL_") }) {
 		return users
 	}

@@ -14,7 +14,7 @@ import (
 // validator returns why a canonical value is invalid, or "" if it is valid.
 type validator func(value string) string
 
-// parseValidValues makes the checker for a description in the form of Kafka's documentation:
+// parseValidValues returns the validator for a description in the form of Kafka's documentation:
 // "[0,...]", "[1,...,9] or -1", "[compact, delete]", "non-empty string".
 func parseValidValues(t Type, valid string) (validator, error) {
 	switch valid {
@@ -213,7 +213,8 @@ type DiskReserve struct {
 	Bytes   int64 // used when Percent is 0
 }
 
-// maxReserveBytes bounds a reserve given as a percentage: 5 % of a large volume is more than a broker needs to stop.
+// maxReserveBytes caps a reserve that is given as a percentage: 5 % of a large volume is more than
+// a broker needs in order to stop writing.
 const maxReserveBytes = 10 << 30
 
 // Of returns the bytes to keep free on a volume of total bytes.

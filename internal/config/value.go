@@ -35,8 +35,9 @@ func (o Option) Check(value string) error {
 	return err
 }
 
-// Canonical checks a value and returns it in the form to parse and compare: trimmed, numbers bare and in the option's unit,
-// lists joined by a comma alone. Text is the form to show, StoredText the one to store.
+// Canonical validates a value and returns the form that is used for parsing and comparing: trimmed,
+// with numbers bare and in the option's unit, and lists joined by commas without spaces. Text
+// returns the form to display, and StoredText the form to store.
 func (o Option) Canonical(value string) (string, error) {
 	v := strings.TrimSpace(value)
 	out, reason := o.parse(v)
@@ -48,7 +49,7 @@ func (o Option) Canonical(value string) (string, error) {
 	}
 	if reason != "" {
 		lo, hi, bounded := strings.Cut(strings.Trim(o.Valid, "[]"), ",...,")
-		if bounded && strings.HasPrefix(o.Name, "karst.") { // Kafka's own options keep Kafka's words
+		if bounded && strings.HasPrefix(o.Name, "karst.") { // Kafka's own options keep Kafka's message
 			reason += "; the valid range is " + lo + " to " + hi
 		}
 		return "", &ValueError{Name: o.Name, Value: value, Reason: reason, Sensitive: o.IsSecretValue(v)}
@@ -142,8 +143,8 @@ func (o Option) IsAmbiguous(value string) bool {
 	return ok && o.Unit > Bytes && isDecimal(strings.TrimSpace(number))
 }
 
-// CheckAmbiguous refuses an ambiguous duration for an option of any scope. It is for clients, which
-// check before they send anything.
+// CheckAmbiguous rejects an ambiguous duration for an option of any scope. Clients call it before
+// they send a request.
 func CheckAmbiguous(name, value string) error {
 	for _, s := range Scopes() {
 		if o, _ := Lookup(s, name); o.IsAmbiguous(value) {
@@ -153,7 +154,7 @@ func CheckAmbiguous(name, value string) error {
 	return nil
 }
 
-// AmbiguousUnitHint says what to write in place of an ambiguous duration.
+// AmbiguousUnitHint returns a suggested replacement for an ambiguous duration.
 func AmbiguousUnitHint(value string) string {
 	return timeparse.MonthsOrMinutesHint(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(value), "M")))
 }
@@ -175,7 +176,8 @@ func parseUnit(v string, u Unit) (n int64, err error) {
 	return n, nil
 }
 
-// SplitList splits the value of a LIST option: by commas, blanks around them dropped; the empty value has no elements.
+// SplitList splits the value of a LIST option at commas, and trims the elements. The empty value
+// has no elements.
 func SplitList(v string) []string {
 	v = strings.TrimSpace(v)
 	if v == "" {
@@ -229,9 +231,9 @@ func millis(n int64) time.Duration {
 	return time.Duration(n) * time.Millisecond
 }
 
-// Text checks a value and returns the text that clients see. It is the canonical form, which is
-// what Kafka answers, except that a decimal number keeps its digits: Terraform and Strimzi would
-// take the 0.5 that Kafka makes of 0.50 for a change.
+// Text validates a value and returns the text that clients see. It is the canonical form, which
+// Kafka returns too, except that a decimal number keeps its digits. Kafka turns 0.50 into 0.5,
+// which Terraform and Strimzi would mistake for a change.
 func (o Option) Text(value string) (string, error) {
 	canonical, err := o.Canonical(value)
 	if value = strings.TrimSpace(value); err == nil && o.Type == TypeDouble && isDecimal(value) {

@@ -7,44 +7,45 @@ import (
 	"strings"
 )
 
-// Mirrors and restores store values among a topic's settings, and must later tell them from those
-// of users. So a stored value says who has set it, in white space at its end. A separate record
-// could come apart from the value. Values are trimmed when they are read. What a user sets is
-// trimmed too, so no user can write a mark, and setting a value makes it the user's. Backups keep
-// the marks.
+// Mirrors and restores store values among a topic's settings, and must later distinguish them from
+// values that users have set. So a stored value encodes its origin in trailing white space. A
+// separate record could get out of sync with the value. Values are trimmed when they are read. A
+// user's input is trimmed too, so no user can forge an origin, and setting a value makes it the
+// user's. Backups preserve the suffix.
 
-// ValueOrigin says how a value has come into a topic's settings.
+// ValueOrigin identifies what has stored a value in a topic's settings.
 type ValueOrigin string
 
-// The setters.
+// The origins of a value.
 const (
-	OriginUser            ValueOrigin = ""          // also all that releases before 0.5.0 have stored
-	OriginMirrorSource    ValueOrigin = "copied"    // a user has set it at a mirror's source
-	OriginInherited       ValueOrigin = "inherited" // it was a default of the brokers that the topic has come from
-	OriginMirrorGuard     ValueOrigin = "guard"     // a mirror keeps records with it that the source's value may delete
-	OriginRaisedByRestore ValueOrigin = "raised"    // a restore has raised a retention, so that nothing expires on arrival
+	OriginUser            ValueOrigin = ""          // also every value that a release before 0.5.0 has stored
+	OriginMirrorSource    ValueOrigin = "copied"    // a user has set it on a mirror's source topic
+	OriginInherited       ValueOrigin = "inherited" // it was a broker default in the cluster that the topic came from
+	OriginMirrorGuard     ValueOrigin = "guard"     // set by a mirror to retain records that the source's value may delete
+	OriginRaisedByRestore ValueOrigin = "raised"    // a restore has raised a retention, so that restored records do not expire
 )
 
 // origins is indexed by the number of tabs that end a stored value.
 var origins = []ValueOrigin{OriginUser, OriginMirrorSource, OriginInherited, OriginMirrorGuard, OriginRaisedByRestore}
 
-// OriginSynonym is the name of a last synonym in DescribeConfigs. Its value is the ValueOrigin of a
-// topic's setting that no user has chosen.
+// OriginSynonym is the name of an additional last synonym in DescribeConfigs. Its value is the
+// ValueOrigin of a topic setting that no user has chosen.
 const OriginSynonym = "karst.set.as"
 
 // ChosenByUser reports whether a user has chosen the value, in this cluster or at a mirror's source.
 func (s ValueOrigin) ChosenByUser() bool { return s == OriginUser || s == OriginMirrorSource }
 
-// StoredValue is a value among a topic's settings.
+// StoredValue is the value of a topic setting together with its origin.
 type StoredValue struct {
 	Value  string
 	Origin ValueOrigin
-	// Before is the number that a OriginRaisedByRestore value has replaced, or "" if the topic had none stored. It
-	// stands before the tabs, in binary, with a space for 0 and a line feed for 1.
+	// Before is the number that a value with OriginRaisedByRestore has replaced, or "" if the topic
+	// had none stored. It is encoded before the tabs, in binary, with a space for 0 and a line feed
+	// for 1.
 	Before string
 }
 
-// ParseStored is the reverse of StoredValue.Text.
+// ParseStored is the inverse of StoredValue.Text.
 func ParseStored(text string) StoredValue {
 	s, rest := StoredValue{Value: strings.TrimSpace(text)}, strings.TrimRight(text, "\t")
 	if tabs := len(text) - len(rest); tabs < len(origins) {
@@ -68,8 +69,8 @@ func (s StoredValue) Text() string {
 	return text + strings.Repeat("\t", slices.Index(origins, s.Origin))
 }
 
-// WithoutRedundantDefaults returns a topic's settings without the OriginInherited values that equal this
-// cluster's defaults, so that the topic follows those from now on.
+// WithoutRedundantDefaults returns a topic's settings without the values of OriginInherited that
+// equal this cluster's defaults, so that the topic follows later changes of those defaults.
 func (l *Layers) WithoutRedundantDefaults(topic map[string]string) map[string]string {
 	defaults := *l
 	defaults.Topic, topic = nil, maps.Clone(topic)
@@ -79,7 +80,8 @@ func (l *Layers) WithoutRedundantDefaults(topic map[string]string) map[string]st
 	return topic
 }
 
-// TopicValueEquals reports whether a value, in any spelling, is the one in force for a topic's setting.
+// TopicValueEquals reports whether a value, in any valid form, equals the effective value of a
+// topic's setting.
 func (l *Layers) TopicValueEquals(name, value string) bool {
 	o, ok := find(ScopeTopic, name)
 	if !ok {

@@ -12,7 +12,7 @@ func TestCanonical(t *testing.T) {
 	for _, c := range []struct {
 		scope             Scope
 		name, value, want string
-		reason            string // of the error; Kafka 4.4's words, but for units
+		reason            string // of the error; Kafka 4.4's wording, except for units
 	}{
 		{ScopeTopic, "retention.ms", "604800000", "604800000", ""},
 		{ScopeTopic, "retention.ms", " +5 ", "5", ""},
@@ -179,7 +179,8 @@ func TestParseDiskReserve(t *testing.T) {
 	}
 }
 
-// Whatever a client sends as a value is taken or refused; what is taken stays as it is when it comes again.
+// Any value from a client is accepted or rejected without a panic, and Canonical is idempotent for
+// accepted values.
 func FuzzCanonical(f *testing.F) {
 	for _, v := range []string{"7d", "1.5h", "-1", "abc", "512MiB", "compact,delete", "0:1,*", "by_duration:PT1.5S", "5%", "1e400", "٣"} {
 		f.Add(v)

@@ -16,13 +16,14 @@ import (
 	"github.com/karstlog/karst/internal/schema"
 )
 
-// planFunc reads a submitted form, and returns the change that it orders. If kctl has that change
-// too, its refusals, losses and warnings come from package ops, and the planner adds only messages.
+// planFunc reads a submitted form, and returns the change that it requests. If kctl offers the same
+// change, its validation errors, losses and warnings come from package ops, and the planFunc adds
+// only messages.
 type planFunc func() (ops.Change, error)
 
 // addAction adds a form to the page, and runs its change if this request submits that form. After a
-// failure, the form keeps the values that the user has entered. A page that sets its Subject does so
-// before it adds forms.
+// failure, the form keeps the values that the user has entered. A page that sets its Subject must
+// do so before it adds forms.
 func (v *request) addAction(f page.Form, plan planFunc) {
 	if !v.featureAllowed(v.site.Write) {
 		if note := (page.Note{Tone: page.Info, Text: readOnly}); !slices.Contains(v.Notes, note) {
@@ -33,7 +34,7 @@ func (v *request) addAction(f page.Form, plan planFunc) {
 	if v.input("do") == f.Title {
 		notes := len(v.Notes)
 		err := v.submit(&f, plan)
-		if err == nil && v.Status == http.StatusOK { // with another status, the change has written the answer
+		if err == nil && v.Status == http.StatusOK { // otherwise the change has built the response
 			for _, n := range v.Notes[notes:] { // a redirect would drop them
 				v.setNeutralMessage("%s Note: %s.", v.resultMessage, n.Text)
 			}
@@ -41,7 +42,7 @@ func (v *request) addAction(f page.Form, plan planFunc) {
 			_, _ = v.Model.FreshView(v.ctx) // so that the next page shows the change
 			return
 		}
-		if len(f.Losses) > 0 { // the warnings beside a question read as they will in the result
+		if len(f.Losses) > 0 { // format the warnings as they will appear in the result
 			for i := notes; i < len(v.Notes); i++ {
 				v.Notes[i].Text = "Note: " + v.Notes[i].Text + "."
 			}
@@ -70,13 +71,15 @@ func (v *request) submit(f *page.Form, plan planFunc) error {
 	return v.run(f, ch)
 }
 
-// hiddenFieldMatches reports whether a hidden field still has the value that the page would give it now, if
-// any. A program that posts without loading the page has no such field, and has reviewed nothing.
+// hiddenFieldMatches reports whether a submitted hidden field still has the value that the page
+// would give it now. It is also true if either value is empty: a program that posts without loading
+// the page has no such field, and has reviewed nothing.
 func (v *request) hiddenFieldMatches(name, now string) bool {
 	return now == "" || cmp.Or(v.input(name), now) == now
 }
 
-// digest stands for values that may be long, or may have names that are hidden from the user.
+// digest returns a hash of values that may be long, or may contain names that are hidden from the
+// user.
 func digest(values ...any) string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(fmt.Sprintln(values...))))
 }
@@ -85,11 +88,12 @@ func (v *request) confirmed(ch ops.Change) bool {
 	return ch.ApprovalWord != "" && v.input("confirm") == ch.ApprovalWord
 }
 
-// run carries out the change of the form f. Its message is green only if it is done, without a
-// warning. A page waits just briefly for that, and otherwise says how far the change has come.
+// run executes the change of the form f. The result is shown as a success only if the change has
+// completed without a warning. The page waits at most outcomeTimeout for the change to be
+// confirmed, and otherwise reports that it has started.
 func (v *request) run(f *page.Form, ch ops.Change) error {
-	// Losses that count records never stay the same on a busy topic, so the page's Subject and the
-	// form's values are all that such a confirmation is tied to.
+	// Losses that include record counts keep changing on a busy topic, so their confirmation is
+	// tied only to the page's Subject and the form's values.
 	if v.confirmed(ch) && (ch.AlwaysShowLosses || ch.Explicit) {
 		ch.Losses = nil
 	}
@@ -125,9 +129,9 @@ func (v *request) run(f *page.Form, ch ops.Change) error {
 	return nil
 }
 
-// confirmLosses returns nil if the user has confirmed these losses, and otherwise turns f into the question
-// about them. The question carries the submitted values hidden, so that the answer is about exactly
-// those.
+// confirmLosses returns nil if the user has confirmed these losses, and otherwise turns f into a
+// confirmation form that lists them. That form carries the submitted values in hidden fields, so
+// that the confirmation applies to exactly those values.
 func (v *request) confirmLosses(f *page.Form, losses []string, ch ops.Change) error {
 	word, same := ch.ApprovalWord, v.hiddenFieldMatches("reviewed", digest(losses))
 	if same && v.confirmed(ch) {
@@ -139,7 +143,7 @@ func (v *request) confirmLosses(f *page.Form, losses []string, ch ops.Change) er
 	}
 	mistyped := f.Danger && v.input("confirm") != ""
 	*f = page.Form{
-		Title: f.Title, Losses: losses, Danger: true, Primary: true, // so that no other button looks like an answer
+		Title: f.Title, Losses: losses, Danger: true, Primary: true, // so that no other button seems to confirm
 		Help:   ch.IrreversibleWarning() + "You are connected to cluster " + strings.TrimSpace(v.Name+" at "+v.r.Host) + ".",
 		Fields: append(fields, page.Field{Name: "confirm", Label: "Type " + word + " to confirm"}),
 	}
@@ -153,13 +157,14 @@ func (v *request) confirmLosses(f *page.Form, losses []string, ch ops.Change) er
 	return httpErrorf(http.StatusPreconditionRequired, "Nothing was changed yet. Review the consequences, then confirm.")
 }
 
-// reviewButton is the button of a form that always leads to a question.
+// reviewButton labels the button of a form that always leads to a confirmation step.
 const reviewButton = "Review"
 
 func (v *request) withSubmittedValues(f page.Form) page.Form {
 	f.Expanded, f.Fields = true, slices.Clone(f.Fields)
 	for i, field := range f.Fields {
-		// HTML's escapes can make a large value five times as long, in memory that nobody counts.
+		// HTML escaping can make a large value five times as long, and no memory pool accounts for
+		// that.
 		value := v.input(field.Name)
 		if field.Type != "password" && field.Type != "hidden" && len(value) <= schema.MaxBytes {
 			f.Fields[i].Value = value
@@ -168,9 +173,9 @@ func (v *request) withSubmittedValues(f page.Form) page.Form {
 	return f
 }
 
-// addPlannedAction is an action whose plan the page shows. The page makes its plan anew for the
-// request that submits the form, and do runs only if that is the plan which the user has seen. The
-// text plan holds what must not have changed.
+// addPlannedAction adds an action whose plan the page shows. The page computes its plan again for
+// the request that submits the form, and do runs only if the plan equals the one that the user has
+// seen. The parameter plan contains everything that must not have changed.
 func (v *request) addPlannedAction(f page.Form, plan string, do planFunc) {
 	seen := digest(plan)
 	f.AtBottom, f.Help = true, strings.TrimSpace("Submitting this form executes the plan above. "+f.Help)

@@ -12,35 +12,37 @@ import (
 
 // Gate controls access to the APIs for programs: the HTTP API and the schema registry. These APIs
 // use no cookies, but browsers still send certificates and passwords automatically, and a
-// developer's broker needs no login at all. So the gate also refuses requests from the web pages of
-// other sites.
+// development broker requires no authentication at all. So the gate also rejects requests from the
+// web pages of other sites.
 type Gate struct {
 	// Ready reports whether the broker has started.
 	Ready func() bool
 	// Authenticator is nil if security is off.
 	Authenticator Authenticator
-	// Loopback says that only this machine can reach the port.
+	// Loopback indicates that only this machine can reach the port.
 	Loopback bool
-	// Forwarded says that other machines may reach the port nevertheless, through a port forwarder
-	// that leaves no trace in requests.
+	// Forwarded indicates that other machines may nevertheless reach the port, through a port
+	// forwarder that leaves no trace in requests.
 	Forwarded bool
-	// PortSetting names the setting that gives the API a port of its own. It is "" if the gate is for
-	// that port. Without security, only that port serves other machines.
+	// PortSetting names the setting that gives the API a dedicated port. It is "" if this gate
+	// guards that port. Without security, only the dedicated port serves other machines.
 	PortSetting string
-	// Hosts lists the names that are accepted in the Host header, beside addresses and localhost.
+	// Hosts lists the names that are accepted in the Host header, in addition to IP addresses and
+	// localhost.
 	Hosts func() []string
 	// Origins are the pages that may call the API (CORS).
 	Origins []string
-	// WriteError writes an error in the form of the API.
+	// WriteError writes an error response in the API's format.
 	WriteError func(w http.ResponseWriter, r *http.Request, status int, message string)
-	// OnReject is told of each request that Admit refuses. It may be nil.
+	// OnReject is called for each request that Admit rejects. It may be nil.
 	OnReject func(r *http.Request, status int, message string)
-	// EndStream adds such an error to a response that has begun, if that is a stream, and reports
-	// whether it did. It may be nil.
+	// EndStream appends an error in the API's format to a streaming response that has already
+	// begun. It reports whether it did, and does nothing for other responses. It may be nil.
 	EndStream func(w http.ResponseWriter, r *http.Request, status int, message string) bool
 }
 
-// Handler serves the requests that Admit lets pass, each for as long as its login lasts.
+// Handler serves the requests that Admit accepts, and aborts a request if its credentials expire or
+// are revoked.
 func (g Gate) Handler(serve func(http.ResponseWriter, *http.Request, AuthInfo)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if auth, ok := g.Admit(w, r); ok {
@@ -50,8 +52,8 @@ func (g Gate) Handler(serve func(http.ResponseWriter, *http.Request, AuthInfo)) 
 	})
 }
 
-// Admit checks a request and returns its login. If ok is false, Admit has already written the
-// response.
+// Admit checks a request and returns its authenticated user. If ok is false, Admit has already
+// written the response.
 func (g Gate) Admit(w http.ResponseWriter, r *http.Request) (_ AuthInfo, ok bool) {
 	h, origin := w.Header(), r.Header.Get("Origin")
 	h.Set("Cache-Control", "no-store")

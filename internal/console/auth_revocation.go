@@ -9,30 +9,32 @@ import (
 	"time"
 )
 
-// A request ends with its login, as a connection of Kafka's protocol does, and by the same checks
-// (protocol.Server.WatchSession). So a revocation is confirmed only after it has ended the requests in
-// progress. From then on a request's context is cancelled, its body cannot be read, and its
-// response cannot be written. Every route with a login runs in AuthInfo.serve. Checks in the handlers
-// would have to follow each wait and precede each effect, and one of them would be forgotten.
+// An HTTP request is aborted when its credentials expire or are revoked, like a Kafka connection
+// and by the same checks (protocol.Server.WatchSession). A revocation is therefore confirmed only after it
+// has aborted the requests in progress. From then on a request's context is cancelled, its body
+// cannot be read, and its response cannot be written. Every authenticated route runs in
+// AuthInfo.serve. Checks in the handlers would have to follow every wait and precede every side
+// effect, and one of them would be missed.
 
-// authEndedText does not say that nothing was done, because the broker cannot know that.
+// authEndedText does not state that the request had no effect, because the broker cannot know that.
 const authEndedText = "the credentials expired or were revoked during the request; a change that was in progress " +
 	"may have taken effect"
 
-// WatchFunc calls end once the login of a request has ended. The caller calls stop after the request,
-// with the cause if the login has cut it short.
+// WatchFunc calls end when the credentials of a request expire or are revoked. The caller calls
+// stop after the request, and passes the cause if the request was aborted for that reason.
 type WatchFunc func(r *http.Request, end func(cause error)) (stop func(cause error))
 
-// authEndResponder answers a request whose login has ended.
+// authEndResponder responds to a request whose credentials became invalid while it was being
+// served.
 type authEndResponder struct {
-	// writeError writes the whole response.
+	// writeError writes a complete error response.
 	writeError func(w http.ResponseWriter, r *http.Request, status int, message string)
-	// endStream writes the last entry of a response that has begun, if that is a stream, and
-	// reports whether it did. It may be nil. Other responses are cut off.
+	// endStream writes the last entry of a streaming response that has already begun, and reports
+	// whether it did. It may be nil. Other responses that have begun are aborted.
 	endStream func(w http.ResponseWriter, r *http.Request, status int, message string) bool
 }
 
-// serve runs a handler for as long as the login lasts.
+// serve runs a handler, and aborts it if the credentials expire or are revoked.
 func (l AuthInfo) serve(w http.ResponseWriter, r *http.Request, handle http.HandlerFunc, e authEndResponder) {
 	if l.Watch == nil {
 		handle(w, r)
@@ -64,13 +66,14 @@ func (e authEndResponder) respond(w http.ResponseWriter, r *http.Request, s guar
 		return
 	}
 	ended := !s.unflushed && e.endStream != nil && e.endStream(w, r, http.StatusUnauthorized, authEndedText)
-	// The rest of a body must not be taken for the connection's next request.
+	// The unread rest of a body must not be mistaken for the connection's next request.
 	if !ended || control.Flush() != nil || s.interrupted {
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// guardedWriter is the response writer of a request, and guards its body too.
+// guardedWriter is a response writer that fails once the request's credentials are invalid. It
+// guards the request's body in the same way.
 type guardedWriter struct {
 	http.ResponseWriter
 	body    io.ReadCloser
@@ -84,15 +87,15 @@ type guardedWriter struct {
 }
 
 type guardState struct {
-	cause       error // why the login has ended; nil: it lasts
+	cause       error // why the credentials are invalid; nil if valid
 	reading     bool  // the body has not been read to its end
-	interrupted bool  // it never will be
+	interrupted bool  // the request was aborted while reading was true
 	begun       bool  // the status is written
 	unflushed   bool  // the response may end in the middle of an entry
 	finished    bool  // the handler has returned, and the connection may serve another request
 }
 
-// end also interrupts a read or a write that waits for the client.
+// end aborts the request, and interrupts a read or a write that is waiting for the client.
 func (x *guardedWriter) end(cause error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -115,7 +118,8 @@ func (x *guardedWriter) finish() guardState {
 	return x.mu.guardState
 }
 
-// updateIfValid returns why the login has ended. While it lasts, step applies a change to the state.
+// updateIfValid applies a change to the state if the credentials are still valid. Otherwise it
+// returns the reason why they are not.
 func (x *guardedWriter) updateIfValid(change func(*guardState)) error {
 	if cause := x.revoked(); cause != nil {
 		x.end(cause)
@@ -154,8 +158,8 @@ func (x *guardedWriter) Unwrap() http.ResponseWriter { return x.ResponseWriter }
 
 type guardedBody struct{ x *guardedWriter }
 
-// Read checks the login before it waits for the client, because the handler may have set a new
-// deadline, and again afterwards.
+// Read checks the credentials before it waits for the client, because the handler may have set a
+// new deadline, and again afterwards.
 func (b guardedBody) Read(p []byte) (int, error) {
 	if cause := b.x.updateIfValid(func(*guardState) {}); cause != nil {
 		return 0, cause

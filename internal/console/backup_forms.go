@@ -18,8 +18,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// outcomeTimeout is how long a form waits for a backup or a restore to end. The brokers go on with one
-// that takes longer.
+// outcomeTimeout is how long a form waits for a change, such as a backup or a restore, to finish.
+// An operation that takes longer continues on the brokers.
 const outcomeTimeout = pageTimeout / 2
 
 func backupTabs(v *request, current string) {
@@ -108,8 +108,8 @@ func backupNoteTexts(v *request, notes []kctlmsg.Note) (texts []string) {
 	return texts
 }
 
-// addBackupNotes adds the notes of a backup or restore to the action's message, which is then
-// not green.
+// addBackupNotes adds the notes of a backup or restore to the action's message, which is then no
+// longer shown as a success.
 func addBackupNotes(v *request, notes []kctlmsg.Note) {
 	if texts := backupNoteTexts(v, notes); len(texts) > 0 {
 		v.setNeutralMessage("%s However, %s.", v.resultMessage, strings.TrimSuffix(strings.Join(texts, "; "), "."))
@@ -118,7 +118,7 @@ func addBackupNotes(v *request, notes []kctlmsg.Note) {
 
 // restorePage shows the plan of `kctl backup restore --topic`, and starts it.
 func restorePage(v *request, cluster *archiveops.Client, status health.ArchiveReports) error {
-	// The brokers' advice names the flags of the command, so the labels have them too.
+	// The brokers' messages mention kctl's flags, so the labels include them too.
 	v.addQueryForm("Preview",
 		page.Field{Name: "topic", Label: "Topic to restore", Suggestions: restorableTopics(v, status)},
 		page.Field{Name: "as", Label: "New name (--as)", Hint: "the original name"},
@@ -145,7 +145,7 @@ func restorePage(v *request, cluster *archiveops.Client, status health.ArchiveRe
 	if q.Exact { // a relative time such as -2h must mean the same when the form is submitted
 		f.Fields = []page.Field{hiddenField("at-ms", fmt.Sprint(q.AtMs))}
 	} else {
-		q.AtMs, q.Backup = 0, job.Plan.Backup.Name // a backup that is made from now on is not taken
+		q.AtMs, q.Backup = 0, job.Plan.Backup.Name // ignore backups that are created later
 	}
 	job.Request, v.Command = q, restoreCommand(q)
 	v.addPlannedAction(f, fmt.Sprintln(job.Plan.Backup.Name, v.Command), func() (ops.Change, error) {
@@ -161,7 +161,8 @@ func restorePage(v *request, cluster *archiveops.Client, status health.ArchiveRe
 	return nil
 }
 
-// restorableTopics returns the topics that are backed up, and the recently deleted ones, which may be.
+// restorableTopics returns the topics that are backed up, and the recently deleted topics, which
+// may have a backup.
 func restorableTopics(v *request, status health.ArchiveReports) (topics []string) {
 	for _, t := range status.Topics() {
 		if t.Backup {
@@ -193,8 +194,8 @@ func restoreCommand(q kctlmsg.RestoreRequest) string {
 	return command
 }
 
-// restoreRequest reads what to restore. Without a topic, that would be a request to restore
-// the whole cluster.
+// restoreRequest builds the restore request from the query parameters. It requires a topic, because
+// a request without one would restore the whole cluster.
 func restoreRequest(v *request) (q kctlmsg.RestoreRequest, err error) {
 	q.Topic, q.As = strings.TrimSpace(v.param("topic")), strings.TrimSpace(v.param("as"))
 	q.Backup, q.Exact, q.Partial = strings.TrimSpace(v.param("point")), v.param("exact") != "", v.param("partial") != ""
@@ -226,7 +227,7 @@ func showRestorePlan(v *request, q kctlmsg.RestoreRequest, plan kctlmsg.RestoreP
 		v.TitledTile("Asked for", "Requested time", time.UnixMilli(q.AtMs))
 	}
 	v.TitledTile("Time of the backup", "Backup time", time.UnixMilli(plan.Backup.TimeMs))
-	for _, t := range plan.Topics { // there is one
+	for _, t := range plan.Topics { // the plan has exactly one topic
 		v.Tile("Partitions", t.Partitions)
 		v.Tile("Replicas", t.Replicas)
 		v.Tile("Size", page.Bytes(t.Bytes))

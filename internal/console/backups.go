@@ -109,7 +109,7 @@ func showBackups(v *request) {
 		}
 		rows = append(rows, row)
 	}
-	// Exports know the table as "points".
+	// The table's key in exports is "points".
 	v.Table("Points", "Point, State, Time, Topics, Size, Expires, Error", rows).Title = "Backups"
 	if list.Next != "" {
 		v.Note(page.Info, "Only the most recent backups are shown. Run `kctl backup list` to see all of them.")

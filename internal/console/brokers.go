@@ -29,8 +29,8 @@ func (v *request) addressesOf(id int32) (all []string) {
 	return all
 }
 
-// brokerStateCell returns the cell for a broker's state. The page shows the word that kctl uses,
-// and exports have the state as the metadata records it.
+// brokerStateCell returns the cell for a broker's state. The page shows the same word as kctl, and
+// exports contain the state as the metadata records it.
 func brokerStateCell(v *request, id int32, state string) page.DisplayValue {
 	c := health.Cluster{
 		Nodes:   map[int32]kctlmsg.Node{},
@@ -60,10 +60,10 @@ func (v *request) impairment(id int32) (kctlmsg.ImpairedBroker, bool) {
 	return v.impairments(id)
 }
 
-// warnOfUnavailableBrokers warns on every page if there is no controller or if brokers do not answer. It
-// runs after the page's handler, and keeps a lead sentence that the handler has set.
+// warnOfUnavailableBrokers adds a warning to every page if there is no controller or if brokers do
+// not respond. It runs after the page's handler, and keeps a headline that the handler has set.
 func warnOfUnavailableBrokers(v *request) {
-	if v.view == nil { // a stream drops its view
+	if v.view == nil { // a live tail has released its view
 		return
 	}
 	if controller := v.view.KnownController; controller < 0 {
@@ -146,7 +146,7 @@ func brokerPage(v *request) error {
 	if _, ok := v.impairment(b.ID); ok {
 		showFindingsOfBroker(v, b.ID)
 	} else {
-		defer showFindingsOfBroker(v, b.ID) // last, because an export as CSV has a page's first table
+		defer showFindingsOfBroker(v, b.ID) // last, because CSV exports only the first table
 	}
 	v.Tile("Connections", b.Connections)
 	v.Tile("Uptime", page.Millis(b.Node.UptimeMs))
@@ -163,7 +163,7 @@ func brokerPage(v *request) error {
 		rows = append(rows, []any{r.API, r.Total, latencyCell(r.P50), latencyCell(r.P99)})
 	}
 	v.Table("Requests", "API, Total, p50, p99", rows).Empty = "No client has sent a request yet."
-	v.Live = v.Live && v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) // each refusal is audited
+	v.Live = v.Live && v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) // every denial would be audited
 	ctx, cancel := v.shortContext()
 	defer cancel()
 	described, err := v.admin.DescribeBrokerConfigs(ctx, b.ID)
@@ -171,8 +171,8 @@ func brokerPage(v *request) error {
 	return nil
 }
 
-// drainForms adds the forms that start, repeat and end a drain. A drain moves leadership only while it
-// is being requested, so it must be repeated when its obstacles are gone.
+// drainForms adds the forms that start, repeat and undo a drain. A drain transfers leadership only
+// while its request is running, so it must be repeated once whatever blocked it is resolved.
 func drainForms(v *request, b clusterview.Broker) {
 	draining := b.State == "draining"
 	if !draining || b.Leaders > 0 {
@@ -220,8 +220,8 @@ func showFindingsOfBroker(v *request, id int32) {
 	showFindingsAbout(v, health.PartLogs, func(f health.Finding) bool { return f.IsAboutBroker(id) })
 }
 
-// showUnavailableBroker fills the page of a broker that does not report, from what the other brokers
-// know: the findings about it, and the partitions that have a replica on it.
+// showUnavailableBroker fills the page of a broker that has sent no report. It shows what the other
+// brokers know: the findings about the broker, and the partitions that have a replica on it.
 func showUnavailableBroker(v *request, b clusterview.Broker) {
 	if b.State != "fenced" {
 		v.Note(page.Warn, "This broker did not report its status: "+operr.Reword(b.ReportError))
@@ -242,7 +242,7 @@ func showUnavailableBroker(v *request, b clusterview.Broker) {
 			others = append(others, row)
 		}
 	}
-	// Exports know the table as "partitions_that_miss_it".
+	// The table's key in exports is "partitions_that_miss_it".
 	v.Table("Partitions that miss it", "Topic, Partition, Leader, Replicas", slices.Concat(offline, others, internal)).
 		Title = "Affected partitions"
 }

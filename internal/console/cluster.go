@@ -19,7 +19,7 @@ import (
 )
 
 // reportingBrokers lists the brokers that have sent a report and are not fenced, and so can be
-// expected to answer a request.
+// expected to respond to a request.
 func (v *request) reportingBrokers() (ids []int32) {
 	for _, b := range v.view.Brokers {
 		if b.Node != nil && b.State != "fenced" {
@@ -62,8 +62,8 @@ func (v *request) brokerHandle(id int32) *kgo.Broker {
 	return v.client.Broker(int(id))
 }
 
-// controller returns the client's handle for the controller, or for this broker if the
-// controller is not expected to answer.
+// controller returns the client's handle for the controller, or for this broker if the controller
+// is not expected to respond.
 func (v *request) controller() *kgo.Broker {
 	if slices.Contains(v.reportingBrokers(), v.view.Controller) {
 		return v.brokerHandle(v.view.Controller)

@@ -1,10 +1,17 @@
-// Package console is the HTTP side of a broker: health checks, metrics and the pages of the web console.
+// Package console implements a broker's HTTP port: health checks, metrics and the web console.
 //
-// Every page works as plain HTML. A live page fetches its own address again and patches what
-// differs, so there is no build step and no second API.
+// Handler serves /healthz, /readyz, /metrics and pprof. Pages serves the web console. Its routes
+// authenticate the user, and then fill a page.Page from the cluster view and from Kafka requests.
+// Those requests are sent with the user's permissions, and changes run through package ops, as they
+// do in kctl.
 //
-// Gate checks the login of an HTTP request together with those of the connections, and closes the
-// request's body and response when the login ends. So no handler can forget the check.
+// Every page works as plain HTML. A live page fetches its own URL again and patches the
+// differences, so there is no build step and no second API.
+//
+// Gate authenticates the requests to the HTTP API and the schema registry. Every authenticated
+// request is watched for revocation and expiry by the same checks as Kafka connections. When its
+// credentials become invalid, its body and its response are closed, so no handler can omit the
+// check.
 package console
 
 import (
@@ -17,26 +24,28 @@ import (
 	"github.com/karstlog/karst/internal/util/preauth"
 )
 
-// Options say what the handler reports, and to whom.
+// Options configures what Handler reports, and who may read it.
 type Options struct {
 	// Metrics serves /metrics.
 	Metrics http.Handler
-	// NotReady returns the reasons why this broker should get no clients now; none means ready.
+	// NotReady returns the reasons why this broker should not receive clients now. It returns none
+	// if the broker is ready.
 	NotReady func() []string
 	// Critical lists the critical problems of a broker that is nevertheless ready. They do not
 	// change the status of /readyz, so that the broker stays in service. It may be nil.
 	Critical func() []string
-	// Loopback says that only this machine can reach the port. It adds /debug/pprof.
+	// Loopback indicates that only this machine can reach the port. It enables /debug/pprof.
 	Loopback bool
-	// Authorize authenticates a request and checks the user's permission for an operation on
-	// the cluster. It returns the request to serve, its login and an HTTP status. It is nil if
-	// security is off.
+	// Authorize authenticates a request and checks the user's permission for an operation on the
+	// cluster. It returns the request to serve, the authenticated user and an HTTP status. It is
+	// nil if security is off.
 	Authorize func(*http.Request, acl.Operation) (*http.Request, AuthInfo, int)
-	// PublicMetrics serves /metrics and the reasons of /readyz without a login.
+	// PublicMetrics serves /metrics and the reasons of /readyz without authentication.
 	PublicMetrics bool
-	// NoPasswords says that Authorize refuses every password.
+	// NoPasswords indicates that Authorize rejects every password.
 	NoPasswords bool
-	// Hosts are accepted in the Host header of /debug/pprof, beside addresses and localhost.
+	// Hosts are accepted in the Host header of /debug/pprof, in addition to IP addresses and
+	// localhost.
 	Hosts []string
 	// BrokerHosts lists further names under which browsers may read /metrics and the reasons of
 	// /readyz. It may be nil.
@@ -50,7 +59,7 @@ type readiness struct {
 	Critical []string `json:"critical,omitempty"` // only if it is ready
 }
 
-// endpoints holds handlers by the pattern of http.ServeMux. permissions.md has a row for each.
+// endpoints maps http.ServeMux patterns to their handlers. permissions.md has a row for each.
 type endpoints map[string]http.HandlerFunc
 
 func (all endpoints) mux() *http.ServeMux {
@@ -61,8 +70,8 @@ func (all endpoints) mux() *http.ServeMux {
 	return mux
 }
 
-// Handler serves /healthz (200 while the process answers), /readyz (200 or 503, with the reasons) and /metrics
-// (Prometheus text or OpenMetrics).
+// Handler serves /healthz (200 as long as the process responds), /readyz (200 or 503, with the
+// reasons) and /metrics (Prometheus text or OpenMetrics).
 func Handler(o Options) http.Handler { return o.endpoints().mux() }
 
 func (o Options) endpoints() endpoints {
@@ -121,7 +130,7 @@ func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		preauth.Admit(r.Context())
-	} else if o.Authorize != nil && hasCredentials(r) { // a login adds security findings and user metrics
+	} else if o.Authorize != nil && hasCredentials(r) { // credentials add security findings and user metrics
 		if as, its, status := o.Authorize(r, acl.Describe); status == http.StatusOK {
 			r, auth = exporter.ClearHidden(as), its
 		}
@@ -145,9 +154,9 @@ func hasCredentials(r *http.Request) bool {
 	return r.Header.Get("Authorization") != "" || r.TLS != nil && len(r.TLS.VerifiedChains) > 0
 }
 
-// needsAuth reports whether a request for the metrics must be authenticated. On a loopback
-// port, a scraper on this machine need not be. A request through a proxy must, and so must one
-// with an unknown Host header, which a web page may have sent through DNS rebinding.
+// needsAuth reports whether a request for the metrics must be authenticated. A local scraper on a
+// loopback port is exempt. A request through a proxy is not, and neither is one with an unknown
+// Host header, which a web page may have sent through DNS rebinding.
 func (o Options) needsAuth(r *http.Request) bool {
 	return o.Authorize != nil && !o.PublicMetrics && (!o.Loopback || !isLocalRequest(r) || !knownHost(r, nil))
 }
@@ -181,7 +190,7 @@ func (o Options) guardProfiler(serve http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// challenge returns the WWW-Authenticate header of a refusal.
+// challenge returns the WWW-Authenticate header for a request that was denied.
 func challenge(passwords bool) string {
 	if passwords {
 		return `Basic realm="Karst", charset="UTF-8"`
@@ -189,8 +198,8 @@ func challenge(passwords bool) string {
 	return `Bearer realm="Karst"`
 }
 
-// maxSymbolBytes bounds the addresses that one request looks up. Their names are all held in
-// memory.
+// maxSymbolBytes limits the body of a pprof request, and thus the number of addresses that one
+// symbol lookup resolves. All their names are held in memory.
 const maxSymbolBytes = 256 << 10
 
 func (o Options) writeTextError(w http.ResponseWriter, _ *http.Request, status int, message string) {

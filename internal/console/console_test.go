@@ -85,8 +85,8 @@ func TestBrowsersGetMetricsAndReasonsOnlyUnderAKnownHost(t *testing.T) {
 	}
 }
 
-// A proxy opens neither metrics nor profiles, and a Deny hides a name in both metrics and private
-// answers.
+// A request through a proxy does not count as local for metrics or profiles. A Deny ACL hides a
+// name both in metrics and in the responses to kctl's requests.
 func TestAccessToMetricsPprofAndReadinessReasons(t *testing.T) {
 	for _, c := range []struct {
 		name              string

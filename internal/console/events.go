@@ -15,11 +15,11 @@ import (
 
 const (
 	recentEvents  = 15 // rows on the overview
-	maxEventPages = 20 // of the history, for one page of the console
+	maxEventPages = 20 // pages of the event history per console page
 	eventColumns  = "Time, Kind, Event, By"
 )
 
-// events reads the history, as far as the user may see it.
+// events reads the part of the event history that the user may see.
 func (v *request) events(since, until time.Time, maxPages int) kctlmsg.Events {
 	read := func(q kctlmsg.EventQuery) (kctlmsg.Events, error) { return v.Events(v.ctx, q, v.decideForReader), nil }
 	history, _ := ops.ReadEvents(since, until, maxPages, read) // read has no errors, only gaps
@@ -64,8 +64,8 @@ func eventsPage(v *request) error {
 	return nil
 }
 
-// eventsTable adds the overview's table of recent events. Brokers whose part is unknown get a row,
-// because a banner would put the whole page in doubt.
+// eventsTable adds the overview's table of recent events. A broker whose history is unavailable
+// gets a row in the table, because a banner would suggest that the whole page is unreliable.
 func eventsTable(v *request) {
 	history := v.events(time.Time{}, time.Time{}, 1)
 	var rows [][]any
@@ -81,7 +81,8 @@ func eventsTable(v *request) {
 	t.Empty, t.All = "No recent events were found.", "/events"
 }
 
-// eventRows folds findings and puts effects under their cause, except in exports.
+// eventRows merges the events of equal findings, and lists related events under their cause.
+// Exports have one row for each event.
 func eventRows(v *request, events []kctlmsg.Event) (rows [][]any) {
 	add := func(e kctlmsg.Event, text any) {
 		var by any

@@ -77,7 +77,7 @@ func TestEventHistoryRecordsOnlySuccessfulAdminChanges(t *testing.T) {
 	member.Close()
 	commit(admin, "assigns-itself", 1)
 	commit(admin, "billing", 0)
-	commit(admin, "billing", 1) // a series
+	commit(admin, "billing", 1) // continues a series, so it adds no event
 	commit(kadm.NewClient(connect(t, b.Bootstrap(), kgo.ClientID("adminclient-1"))), "assigns-itself", 2)
 	added("group billing got new offsets in topic t: partition 0 from 2 to 0",
 		"group assigns-itself got new offsets in topic t: partition 0 from 1 to 2")

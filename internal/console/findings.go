@@ -12,31 +12,34 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// HealthChecker has the result of this broker's last examination of the cluster, which all pages share.
-// It was made with more permissions than a user may have.
+// HealthChecker provides the result of this broker's latest cluster health check, which all pages
+// share. The check runs with more permissions than a user may have, so its findings must be
+// redacted.
 type HealthChecker interface {
-	// Last answers at once, and orders the next examination.
+	// Last returns the latest result immediately, and requests the next health check.
 	Last() health.Result
-	// Await waits for an examination that is due, until the context ends.
+	// Await waits for a health check that is due, until the context ends.
 	Await(context.Context) health.Result
 }
 
 const (
-	// healthCheckWait is how long an answer that nothing will refresh waits for an examination.
+	// healthCheckWait is how long a response that is never refreshed, such as an export, waits for
+	// a health check.
 	healthCheckWait = 3 * time.Second
-	// staleFindings is the age from which a page asks again soon. Only a result that nobody has
-	// read for a while gets so old.
+	// staleFindings is the age of a result from which a live page refreshes early. A result gets
+	// this old only if nobody has read it for a while.
 	staleFindings = 45 * time.Second
 )
 
-// healthResult returns the shared result, and puts its age on the page. Its findings are those that
-// the user may see, and include the bad news that the read model has had since. Call it once.
+// healthResult returns the shared result of the health check, and shows its age on the page. The
+// result contains only the findings that the user may see, including problems that have appeared in
+// the cluster view since the check. Call it only once for a page.
 func (v *request) healthResult() (r health.Result) {
 	if !v.mayDescribeCluster() {
 		v.Examined = "Findings from kctl doctor are hidden because you do not have the Describe permission on the cluster."
 		return r
 	}
-	outage := v.view.Controller < 0 || len(v.view.Unreported) > 0 // an examination may take long then
+	outage := v.view.Controller < 0 || len(v.view.Unreported) > 0 // a health check may then be slow
 	if v.Live && v.Format() == "" || outage || v.posted() {
 		r = v.Findings.Last()
 	} else {
@@ -78,7 +81,8 @@ func (v *request) redact(found []health.Finding) (visible []health.Finding) {
 	return visible
 }
 
-// hiddenResourceFindings returns the findings that say what `kctl doctor` could not check for this user.
+// hiddenResourceFindings returns the findings that report what `kctl doctor` could not check with
+// this user's permissions.
 func (v *request) hiddenResourceFindings() (out []health.Finding) {
 	partitions, settings := 0, !v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
 	for _, t := range v.view.Topics {
@@ -100,7 +104,8 @@ func (v *request) hiddenResourceFindings() (out []health.Finding) {
 	return out
 }
 
-// findingsByTopic sorts out the findings about topics. A group's trouble is not its topic's.
+// findingsByTopic groups the findings by the topics that they affect. A finding about a consumer
+// group does not count for the group's topics.
 func findingsByTopic(r health.Result) map[string][]health.Finding {
 	all := map[string][]health.Finding{}
 	for _, f := range r.Findings {
@@ -117,8 +122,8 @@ func findingsByTopic(r health.Result) map[string][]health.Finding {
 	return all
 }
 
-// showFindingsAbout adds the findings about a page's subject, and those that say what a failure has
-// left unchecked in the given parts.
+// showFindingsAbout adds the findings about a page's subject, and those that report that a failure
+// has prevented the checks of the given parts.
 func showFindingsAbout(v *request, parts health.SnapshotParts, about func(health.Finding) bool) {
 	showSomeFindings(v, slices.DeleteFunc(v.healthResult().Findings, func(f health.Finding) bool {
 		return !about(f) && !f.LeavesUnchecked(parts)

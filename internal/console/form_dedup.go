@@ -17,21 +17,22 @@ import (
 
 const (
 	maxSubmissions   = 4096
-	maxRedirectBytes = 4096 // that a submission remembers
+	maxRedirectBytes = 4096 // the longest redirect that a submission stores
 )
 
-// submissions lets a broker apply a form only once, however often the browser sends it. Every page
-// has a serial number, which its forms send back. The same input with the same number gets the
-// outcome of the first request, and waits for it if necessary. Other input is a new submission,
-// because users go back in their browsers and edit a form.
+// submissions deduplicates posted forms, so that a broker applies a form only once, however often
+// the browser sends it. Every page has a serial number, which its forms send back. A request with
+// the same input and the same number gets the outcome of the first request, and waits for it if
+// necessary. Different input is a new submission, because users return to a form with the Back
+// button and edit it.
 //
-// Only submissions that have begun a change are remembered, and only the latest. When one is
-// forgotten, the forms of all pages that are no newer than its own expire, so that it cannot be
+// Only submissions that have begun a change are stored, and only the latest maxSubmissions. When
+// one is evicted, the forms of all pages up to its serial number expire, so that it cannot be
 // applied again. A restart expires all forms, because their tokens become invalid.
 type submissions struct {
 	mu          sync.Mutex
 	issued      uint64 // the latest serial number
-	expiredUpTo uint64 // the highest one that has expired
+	expiredUpTo uint64 // the highest serial number that has expired
 	known       map[submissionKey]*submission
 	applied     []*submission // oldest first
 }
@@ -45,14 +46,14 @@ type submission struct {
 	outcome
 }
 
-// outcome is how a submission has ended: with a redirect, with an error, or without having begun a
-// change if it has neither.
+// outcome is the result of a submission: a redirect or an error. If it has neither, the submission
+// did not begin a change.
 type outcome struct {
 	redirect string
 	err      error
 }
 
-// errRepeated is the outcome of a success whose response cannot be given again.
+// errRepeated is the outcome of a successful submission whose response cannot be repeated.
 var errRepeated = httpErrorf(http.StatusConflict, "This form was already submitted, and was not applied again.")
 
 func (s *submissions) nextSerial() string {
@@ -62,7 +63,8 @@ func (s *submissions) nextSerial() string {
 	return strconv.FormatUint(s.issued, 10)
 }
 
-// begin returns a submission, which the caller must end, or else the outcome with which to respond.
+// begin returns a new submission, which the caller must end. For a duplicate or expired form it
+// returns nil, and the outcome with which to respond.
 func (s *submissions) begin(ctx context.Context, key submissionKey, serial uint64) (*submission, outcome) {
 	for {
 		sub, first := s.acquire(key, serial)
@@ -82,7 +84,8 @@ func (s *submissions) begin(ctx context.Context, key submissionKey, serial uint6
 	}
 }
 
-// acquire returns nil for a form that has expired.
+// acquire returns the submission with the given key, and reports whether this call has created it.
+// It returns nil for a form that has expired.
 func (s *submissions) acquire(key submissionKey, serial uint64) (_ *submission, first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -111,7 +114,7 @@ func (s *submissions) end(sub *submission, o outcome) {
 }
 
 // beginSubmission reads the posted form, and decides whether it may be applied. If not, it sets
-// v.redirect or v.withheld. The caller runs end when the page is complete.
+// v.redirect or v.cannotApply. The caller runs end when the page is complete.
 func (v *request) beginSubmission() (end func(), _ error) {
 	end = func() {}
 	switch err := v.readAuthenticatedForm(); {
@@ -121,7 +124,7 @@ func (v *request) beginSubmission() (end func(), _ error) {
 	case err != nil || v.input("serial") == "": // a program may post without loading a page
 		return end, err
 	}
-	serial, _ := strconv.ParseUint(v.input("serial"), 10, 64) // 0 has expired
+	serial, _ := strconv.ParseUint(v.input("serial"), 10, 64) // 0 counts as expired
 	sub, earlier := v.site.submissions.begin(v.ctx, v.submissionKey(), serial)
 	if sub != nil {
 		return func() { v.site.submissions.end(sub, v.outcome()) }, nil
@@ -155,8 +158,9 @@ func (v *request) outcome() outcome {
 	return outcome{redirect: v.redirect}
 }
 
-// detachFromClient returns a request that does not end when the browser closes the connection, as it
-// does at a second click. That would cancel a change halfway. The request still ends with the server.
+// detachFromClient returns a request that is not cancelled when the browser closes the connection,
+// as it does on a second click. That would cancel a change halfway. The request is still cancelled
+// when the server shuts down.
 func detachFromClient(r *http.Request) (_ *http.Request, end func()) {
 	server, _ := r.Context().Value(http.ServerContextKey).(*http.Server)
 	if server == nil || server.BaseContext == nil {

@@ -14,24 +14,24 @@ import (
 	"github.com/karstlog/karst/internal/util/slowclient"
 )
 
-// A form is read in three steps: the permission, the memory, and a count of its entries. An
-// action's own permission is checked by the Kafka request that it sends, which comes too late to
-// protect the memory. So a form above maxFieldBytes needs the permission for the action that takes
-// such a form, before it is read.
+// Reading a form has three steps: checking the permission, reserving memory, and counting the
+// form's entries. An action's own permission is checked by the Kafka request that it sends, which
+// is too late to protect the memory. So a form larger than maxFieldBytes is read only if the user
+// has the permission for the action that accepts such a form.
 const (
 	maxFormBytes  = 8 << 20
 	maxFieldBytes = 64 << 10 // of a form without that permission, and of any field but the long ones
 	maxFields     = 100
-	// formMemoryFactor is how many copies of a large form exist at once: as it was read, as text, without
-	// escapes, as a record, as a batch and as a request.
+	// formMemoryFactor is how many copies of a large form are in memory at the same time: the raw
+	// body, the text, the unescaped value, the record, the batch and the request.
 	formMemoryFactor = 6
 )
 
 var errExpired = httpErrorf(http.StatusForbidden, "Nothing was changed, because the form has expired. Submit it again. "+
 	"If this message returns, make sure that cookies are enabled.")
 
-// longFieldLines returns the most lines of a field that may be long, or 0 for any other field. The
-// lines of a value or a schema are no entries.
+// longFieldLines returns the line limit of a field that may be long, or 0 for any other field. The
+// lines of a value or a schema are not parsed as entries, so only the form's size limits them.
 func longFieldLines(name string) int {
 	return map[string]int{
 		"value": maxFormBytes, "schema": maxFormBytes, "headers": 10_000, "references": schema.MaxReferences,
@@ -57,7 +57,8 @@ func (v *request) largeFormPermission() (_ acl.Operation, _ acl.ResourceType, na
 	return 0, 0, "", false
 }
 
-// readAuthenticatedForm reads the form of a user who is logged in.
+// readAuthenticatedForm reads the form of an authenticated user, with the size limit that the
+// user's permissions allow.
 func (v *request) readAuthenticatedForm() error {
 	op, kind, name, hasLarge := v.largeFormPermission()
 	anyName := acl.Request{Principal: v.principal, Groups: v.auth.Groups, Host: v.host, Operation: op, Type: kind}
@@ -98,7 +99,8 @@ func (v *request) readForm(maxBytes int) error {
 	return nil
 }
 
-// decodeForm bounds the fields, and the entries of each. An action may therefore split any field.
+// decodeForm parses a form, and limits the number of fields and the number of entries in each. An
+// action can therefore safely split any field.
 func decodeForm(text []byte) (url.Values, error) {
 	const tooLarge = http.StatusRequestEntityTooLarge
 	if bytes.Count(text, []byte("&")) >= maxFields {

@@ -36,7 +36,8 @@ func (u user) openForm(path, title string) string {
 	return u.hiddenFields(u.await(200, path, `aria-label="`+title+`"`), title)
 }
 
-// expectRaw sends a form as it is. A text that begins with ! must not be in the response.
+// expectRaw sends a form unchanged, and checks the response. A text that begins with ! must not be
+// in it.
 func (u user) expectRaw(want int, path, form string, texts ...string) string {
 	u.t.Helper()
 	status, body := u.send(path, form)

@@ -75,7 +75,8 @@ func hasConsumers(p kctlmsg.GroupProgress) bool {
 	return p.Members > 0 || !a.Joined && a.LastMs-a.BackMs > kctlmsg.CommitGapMs
 }
 
-// shareGroupTiles adds how many records of a share group wait, and how many it has given up.
+// shareGroupTiles adds the tiles for a share group's pending and discarded records, and for its
+// dead-letter topic.
 func shareGroupTiles(v *request, g clusterview.Group, p kctlmsg.GroupProgress) {
 	var waiting, discarded lag.Total
 	unmeasured, atMost := 0, false
@@ -127,8 +128,9 @@ func deadLetterTopic(v *request, group string) (topic string, known bool) {
 	return topic, err == nil
 }
 
-// discardedRecordsHint says whether the records that a share group gives up are saved. The brokers count
-// dropped records only while no hour passes without one, so it cannot speak for older ones.
+// discardedRecordsHint describes whether the records that a share group has discarded were saved.
+// The brokers reset their count of dropped records after an hour without one, so the hint does not
+// cover older drops.
 func discardedRecordsHint(p kctlmsg.GroupProgress, topic string, known bool) string {
 	var dropped, deleted int64
 	for _, t := range p.Topics {
@@ -212,9 +214,10 @@ func memberCell(m clusterview.Member) any {
 	return page.DisplayValue{As: name + " at " + strings.TrimPrefix(m.Host, "/"), Export: m.ID}
 }
 
-// stalledPartitions returns the partitions on which health.DiagnoseGroup finds the group held or stuck,
-// each with that reason. Explain names only one topic for each reason and only one of its partitions,
-// so each topic is explained separately, and its Positions supply the other partitions.
+// stalledPartitions returns the partitions on which health.DiagnoseGroup considers the group stalled
+// (health.ReasonBlockedByTxn or health.ReasonStuck), each with that reason. Explain names only one topic for each
+// reason and only one of its partitions, so each topic is explained separately, and its Positions
+// supply the other partitions.
 func stalledPartitions(g clusterview.Group, p kctlmsg.GroupProgress) map[ops.TopicPartition]health.DiagnosisReason {
 	positions := map[string][]clusterview.Position{}
 	for _, t := range g.Topics {
@@ -229,7 +232,7 @@ func stalledPartitions(g clusterview.Group, p kctlmsg.GroupProgress) map[ops.Top
 				continue
 			}
 			for i, at := range positions[t.Topic] {
-				stuck := at.Stuck || at.Waiting && t.Stuck.Partitions == 0 // a stall outlasts a change of members
+				stuck := at.Stuck || at.Waiting && t.Stuck.Partitions == 0 // a stall survives a rebalance
 				if int32(i) == s.Partition || s.Reason == health.ReasonBlockedByTxn && at.Held || s.Reason == health.ReasonStuck && stuck {
 					marks[ops.TopicPartition{Topic: t.Topic, Partition: int32(i)}] = s.Reason
 				}

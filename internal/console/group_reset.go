@@ -46,13 +46,14 @@ func resetPage(v *request, detail *clusterview.GroupDetail) error {
 		return toHTTPError(err)
 	}
 	previewReset(v, g, moves)
-	if v.posted() || v.may(acl.Read, acl.Group, g.ID) { // otherwise the plan has said why it would fail
+	if v.posted() || v.may(acl.Read, acl.Group, g.ID) { // otherwise the plan has already warned
 		resetForm(v, g, moves)
 	}
 	return nil
 }
 
-// resetFromParams translates the page's parameters into the request that kctl makes from its flags.
+// resetFromParams translates the page's parameters into the request that kctl builds from its
+// flags.
 func resetFromParams(v *request, group string) (groupops.Reset, error) {
 	target, badTarget := resetTarget(v)
 	partition, badPartition := parseNumber[int32]("Partition", v.param("partition"))
@@ -193,29 +194,32 @@ func applyReset(v *request, group string, planned []groupops.OffsetChange, live 
 		ch = v.withRejoinWait(group, groupops.CommitLive(v.ops(), group, moves))
 	}
 	v.redirect = urlByID("/group", group)
-	ch.Apply = ch.Apply.Then(ops.ProgressStep(func() { // a live reset learns what the members have committed last
+	ch.Apply = ch.Apply.Then(ops.ProgressStep(func() { // a live reset reads the members' last commits
 		v.setSuccessMessage("Group %s was reset. It %s.", group, resetEffect(moves))
 	}))
 	return ch, nil
 }
 
-// The titles of the forms that move a group while it has members.
+// The titles of the forms that change a group's offsets while it has members.
 const liveReset, liveSkip = "Reset while running", "Skip while running"
 
-// noteMembers neither offers nor denies a live change, because only prepareLiveForm knows which applies.
+// noteMembers notes that a group has members. It does not state whether a live change is possible,
+// because only prepareLiveForm knows that.
 func noteMembers(v *request, g clusterview.Group) {
 	if g.Members > 0 {
 		v.Note(page.Info, fmt.Sprintf("The group has %s, so its consumers are running.", humanize.Count(g.Members, "member")))
 	}
 }
 
-// wantsLive reports whether a page shows its live form. That stays valid if the members have just
-// left, as those do that crash on a record.
+// wantsLive reports whether a page shows the form that changes the offsets of a running group. A
+// submission of that form stays valid if the members have just left, as consumers do that crash on
+// a record.
 func (v *request) wantsLive(g clusterview.Group, title string) bool {
 	return g.Members > 0 || v.input("do") == title
 }
 
-// prepareLiveForm turns f into the form of a live change, or says why the coordinator would reject that.
+// prepareLiveForm turns f into the form that changes the offsets of a running group. If the
+// coordinator would reject that change, it adds a warning with the reason and returns false.
 func (v *request) prepareLiveForm(f *page.Form, title string, ch ops.Change) bool {
 	f.Title, f.Help = title, f.Help+" "+groupops.LiveEffect
 	if v.input("do") == title { // the change itself reports a rejection
@@ -229,7 +233,8 @@ func (v *request) prepareLiveForm(f *page.Form, title string, ch ops.Change) boo
 	return err == nil
 }
 
-// withRejoinWait keeps the next page from showing the group without the members that ch removes.
+// withRejoinWait makes ch wait until the members that it removes have rejoined, so that the next
+// page does not show the group without them.
 func (v *request) withRejoinWait(group string, ch ops.Change) ops.Change {
 	c := v.ops()
 	c.Timeout = outcomeTimeout

@@ -122,7 +122,7 @@ func newSkipReader(v *request) (r skipReader, err error) {
 	if !ok {
 		return r, httpErrorf(http.StatusNotFound, "Topic %q does not exist.", name)
 	}
-	// Not newRecordBrowser: a filter in the address must not choose a later record.
+	// Do not use newRecordBrowser: a filter in the URL must not select a later record.
 	r = skipReader{
 		found: map[int64]*records.Record{},
 		v:     v, codec: newCodec(v), filter: &recordops.Filter{}, Reader: records.Reader{Topic: t, Client: v.client},

@@ -130,7 +130,7 @@ func groupPage(v *request, detail *clusterview.GroupDetail) error {
 	setProgressHeadline(v, why)
 	state := stateBadge(g.State)
 	if why[0].Severity == health.Warning && state.Tone == page.Good {
-		state.Tone = page.Info // the members are stable, but that is no good news
+		state.Tone = page.Info // a stable group with a warning is not healthy
 	}
 	v.Tile("State", page.Hinted{Value: state, Hint: fmt.Sprintf("%s, coordinated by broker %d", g.Type, g.Coordinator)})
 	v.Tile("Members", g.Members)
@@ -160,7 +160,7 @@ func groupPage(v *request, detail *clusterview.GroupDetail) error {
 	}
 	for _, r := range slices.Backward(detail.Rebalances) {
 		if !whole {
-			r.Reason = "" // clients name topics in it
+			r.Reason = "" // it may contain topic names
 		}
 		rebalances = append(rebalances, []any{
 			time.UnixMilli(r.Started), r.Generation, r.Cause, r.Reason, r.Members, page.Millis(r.Took.Milliseconds()),
@@ -176,7 +176,7 @@ func groupPage(v *request, detail *clusterview.GroupDetail) error {
 	for _, r := range detail.Rebalances {
 		lastUse = r.Started
 	}
-	if g.Members == 0 { // otherwise the deletion says why it is impossible
+	if g.Members == 0 { // otherwise the deletion fails with its own error
 		v.Subject = digest(g.Type, lastUse)
 	}
 	v.addAction(deletion, func() (ops.Change, error) {

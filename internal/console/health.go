@@ -16,7 +16,7 @@ import (
 
 var tones = map[health.Severity]page.Tone{health.Critical: page.Bad, health.Warning: page.Warn, health.Info: page.Info}
 
-// showFindings shows the findings about the whole cluster, the most urgent first, below a sentence
+// showFindings shows the findings about the whole cluster, the most urgent first, below a headline
 // about its health. Exports have the additional column ID.
 func showFindings(v *request, c health.Cluster, r health.Result) {
 	setHealthHeadline(v, c, r)
@@ -28,7 +28,7 @@ func showFindings(v *request, c health.Cluster, r health.Result) {
 }
 
 // showSomeFindings adds the table of findings to a page about one subject, such as a broker. A
-// warning replaces a lead sentence that says that all is well.
+// warning replaces a headline that reports no problem.
 func showSomeFindings(v *request, found []health.Finding) {
 	if worst, ok := health.MostSevere(found); ok && v.Leading != nil && v.Leading.Tone == page.Good {
 		v.Headline(tones[worst.Severity], findingHeadline(worst), append([]string{v.Leading.Text}, v.Leading.Details...)...)
@@ -37,7 +37,7 @@ func showSomeFindings(v *request, found []health.Finding) {
 	causeShown := false
 	for _, f := range v.mergeFindings(found) {
 		causeShown = causeShown || f.IsRoot()
-		if !causeShown { // "consequence" would follow from nothing
+		if !causeShown { // do not label it a consequence of a hidden cause
 			f.Cause = ""
 		}
 		rows = append(rows, findingRow(v, f))
@@ -54,7 +54,7 @@ func findingHeadline(f health.Finding) string {
 
 const searchFindings = "findings.q"
 
-// mergeFindings joins equal findings, except in an export and in a search.
+// mergeFindings merges equal findings, except in an export and in a search.
 func (v *request) mergeFindings(found []health.Finding) (out []health.MergedFinding) {
 	if v.Format() == "" && v.param(searchFindings) == "" {
 		return health.MergeFindings(found)
@@ -116,8 +116,8 @@ func subjectLink(f health.Finding) any {
 	return f.Subject
 }
 
-// healthCluster builds the input of the health checks from the read model's view alone, so that
-// the overview needs no request to any broker.
+// healthCluster builds the input of the health checks from the cluster view alone, so that the
+// overview needs no request to any broker.
 func (v *request) healthCluster() health.Cluster {
 	view, c := v.view, health.Cluster{Nodes: map[int32]kctlmsg.Node{}, Relayed: true}
 	c.Controller = view.KnownController

@@ -74,7 +74,8 @@ func tailStream(v *request, t *metadata.Topic) error {
 	return errStreamed
 }
 
-// isTail is the endStream of the console. A live tail needs no last event.
+// isTail implements authEndResponder.endStream for the console. It writes nothing, because a live
+// tail needs no final event.
 func isTail(w http.ResponseWriter, _ *http.Request, _ int, _ string) bool {
 	return w.Header().Get("Content-Type") == "text/event-stream"
 }
@@ -109,7 +110,8 @@ type tailUpdate struct {
 	gaps  []string
 }
 
-// addGap reports n records or offsets that are not displayed. The format gets their count first.
+// addGap reports n records or offsets that are not displayed. Their count is the first argument of
+// the format.
 func (u *tailUpdate) addGap(n int64, unit, format string, args ...any) {
 	if n > 0 {
 		u.Omitted += n
@@ -226,8 +228,8 @@ func (t *tail) skipDeleted(p int32, u *tailUpdate) bool {
 	return deleted > 0
 }
 
-// countExcess reports the offsets that a tail passes over. With a filter, it counts their matches
-// for a limited time. The caller must have called reserveScan.
+// countExcess reports the offsets that a tail skips because of its rate limit. With a filter, it
+// counts their matches for a limited time. The caller must have called reserveScan.
 func (b recordBrowser) countExcess(rest records.Cursor, u *tailUpdate) {
 	const reason = "more records arrived than a live tail can display"
 	if b.filter.IsSet() {

@@ -14,45 +14,51 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-const maxLoginBytes = slowclient.SmallBodyBytes // so that a stranger reserves no memory
+const maxLoginBytes = slowclient.SmallBodyBytes // an unauthenticated client reserves no memory
 
-// ErrNoCredentials means that a request does not try to log in.
+// ErrNoCredentials means that a request carries no credentials.
 var ErrNoCredentials = errors.New("no credentials")
 
-// errLoginRequired means that the page is the login form.
+// errLoginRequired means that the login form is shown instead of the requested page.
 var errLoginRequired = errors.New("login needed")
 
 // Authenticator verifies credentials and audits the result.
 type Authenticator interface {
-	// AuthenticateRequest logs in with what a request carries: Basic, a bearer token or a client certificate.
+	// AuthenticateRequest verifies the credentials that a request carries: HTTP Basic, a bearer
+	// token or a client certificate.
 	AuthenticateRequest(*http.Request) (AuthInfo, error)
-	// AuthenticatePassword logs in from the form.
+	// AuthenticatePassword verifies the credentials from the login form.
 	AuthenticatePassword(r *http.Request, user, password string) (AuthInfo, error)
-	// AcceptsPasswords reports whether Basic and the form can succeed.
+	// AcceptsPasswords reports whether HTTP Basic and the login form can succeed.
 	AcceptsPasswords() bool
-	// StartSignOn returns the provider's login page, and FinishSignOn takes the code that it gave out.
+	// StartSignOn returns the URL of the identity provider's login page, and FinishSignOn redeems
+	// the authorization code that the provider has issued.
 	StartSignOn(*http.Request, sso.Attempt) (string, error)
 	FinishSignOn(r *http.Request, a sso.Attempt, code string) (AuthInfo, error)
 }
 
-// AuthInfo is a user whose credentials were accepted.
+// AuthInfo describes an authenticated user, and provides the checks of whether the credentials are
+// still valid.
 type AuthInfo struct {
 	Principal string
 	Groups    []string // as in protocol.Identity
-	// SentByBrowser says that the browser presents the credentials by itself, as it does a certificate.
+	// SentByBrowser indicates that the browser sends the credentials automatically, as it does a
+	// client certificate.
 	SentByBrowser bool
-	// IsValid reports whether the login is still valid. A session calls it for each request.
+	// IsValid reports whether the credentials are still valid. A session calls it for each request.
 	IsValid func(*http.Request) bool
-	// Revoked and Watch end the requests in progress. They are nil if security is off.
+	// Revoked and Watch are used to abort the requests in progress. They are nil if security is
+	// off.
 	Revoked protocol.RevocationCheck
 	Watch   WatchFunc
-	// OnRevoked calls end when the login is revoked, until stop is called. It ends an idle session,
-	// which would otherwise miss a revocation that is undone before its next request.
+	// OnRevoked registers end to be called when the credentials are revoked, until stop is called.
+	// It is used to end an idle session, which would otherwise miss a revocation that is undone
+	// before its next request.
 	OnRevoked func(end func(cause error)) (stop func())
 }
 
-// admit decides whether a request may reach its page. It checks the Host header and the login.
-// It reads no form but that of the login page.
+// admit decides whether a request may reach its page. It checks the Host header and authenticates
+// the user. The only form that it reads is the login form.
 func (v *request) admit(rt route) error {
 	if v.Backend == nil {
 		return httpErrorf(http.StatusServiceUnavailable, "The broker is starting. See /readyz for details.")
@@ -74,7 +80,8 @@ func (v *request) admit(rt route) error {
 		return nil
 	}
 	if v.posted() {
-		// Only the login form is needed here. The browser keeps any other form during the login.
+		// Only the login form is needed here. The browser keeps the input of any other form while
+		// the user logs in.
 		switch err := v.readForm(maxLoginBytes); {
 		case errors.Is(err, errExpired) && v.input("do") == loginTitle:
 			v.r.PostForm.Del("do")
@@ -130,7 +137,7 @@ func (v *request) authenticate() bool {
 	}
 	v.auth = auth
 	if auth.SentByBrowser {
-		// This login does not depend on the cookie, so an attacker could plant a cookie whose
+		// These credentials do not depend on the cookie, so an attacker could plant a cookie whose
 		// form token they know. The token therefore covers the principal too.
 		v.Token = v.site.sessions.sign("form", v.cookie, auth.Principal)
 	}
@@ -139,8 +146,8 @@ func (v *request) authenticate() bool {
 	return true
 }
 
-// inSession reports whether the cookie belongs to a session with a valid login. It ends a
-// session whose login is no longer valid.
+// inSession reports whether the cookie belongs to a session with valid credentials. It ends a
+// session whose credentials are no longer valid.
 func (v *request) inSession() bool {
 	if auth, ok := v.site.sessions.find(v.cookie); ok && auth.IsValid(v.r) {
 		return true

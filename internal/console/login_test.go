@@ -25,7 +25,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// authFixture is a broker with HTTPS and every way to log in. The users ann and ops may do everything.
+// authFixture is a broker with HTTPS and every authentication method. The users ann and ops may do
+// everything.
 type authFixture struct {
 	t        *testing.T
 	broker   *karsttest.Broker
@@ -68,7 +69,7 @@ func (c *authFixture) browser(own ...*certstest.Pair) user {
 	return user{c.t, "https://" + c.broker.Broker().HTTPAddr(), client}
 }
 
-// awaitAuditLines waits for a line of the audit log, and returns how many match.
+// awaitAuditLines waits for a matching line in the audit log, and returns how many lines match.
 func (c *authFixture) awaitAuditLines(pattern string) (lines int) {
 	c.t.Helper()
 	testkit.Eventually(c.t, "the audit log has "+pattern, func() bool {
@@ -82,7 +83,7 @@ func (c *authFixture) awaitAuditLines(pattern string) (lines int) {
 	return lines
 }
 
-// location returns where an address leads.
+// location returns the URL to which a request is redirected.
 func (u user) location(address string) string {
 	u.t.Helper()
 	client := *u.client
@@ -171,7 +172,7 @@ func TestSingleSignOnBehindAProxyAndWithTheProviderDown(t *testing.T) {
 	u.post(200, "/topics", "do=Log in&user=ann&password=canary")
 }
 
-// A certificate logs in, and another site cannot send a form with it.
+// A client certificate authenticates the user, and another site cannot submit a form with it.
 func TestClientCertificateAuthentication(t *testing.T) {
 	c := startAuthFixture(t)
 	own := c.ca.Issue("ann")
@@ -299,7 +300,7 @@ func TestRevokedCertificateLosesItsOpenConnections(t *testing.T) {
 	tail := reading.tail()
 	certstest.Swap(t, c.crl, c.revocationList(own))
 	c.awaitEnd(tail)
-	if resp, err := idle.client.Get(idle.base + "/topics"); err == nil { // a new connection is refused altogether
+	if resp, err := idle.client.Get(idle.base + "/topics"); err == nil { // a new connection fails the TLS handshake
 		_ = resp.Body.Close()
 		if resp.StatusCode != 401 {
 			t.Errorf("on the open connection: %s", resp.Status)
@@ -310,7 +311,7 @@ func TestRevokedCertificateLosesItsOpenConnections(t *testing.T) {
 	}
 }
 
-// revocationList returns a revocation list.
+// revocationList returns a CRL that revokes the certificates.
 func (c *authFixture) revocationList(all ...*certstest.Pair) string {
 	list := &x509.RevocationList{
 		Number: big.NewInt(int64(len(all) + 1)), ThisUpdate: time.Now().Add(-time.Minute),

@@ -60,9 +60,9 @@ func messagesPage(v *request, t *metadata.Topic) error {
 type search struct {
 	recordBrowser
 	newestFirst bool
-	mode        string                // the parameter read
-	start       string                // the parameter at, with a relative time resolved
-	bounds      records.Cursor        // the logs as they are now
+	mode        string                // the query parameter "read"
+	start       string                // the parameter "at", with a relative time resolved
+	bounds      records.Cursor        // the current start and end offsets
 	list        records.Cursor        // the offsets of all pages
 	cursor      records.Cursor        // what is to be read
 	place       recordops.KeyLocation // of the key that is searched for
@@ -102,8 +102,8 @@ func (b recordBrowser) planSearch() (s *search, err error) {
 	return s, nil
 }
 
-// run reads the page of records. A search for a key begins where producers put that key, and then
-// fills the page from the other partitions.
+// run reads the page of records. A search for a key begins in the partitions to which producers
+// write that key, and then fills the page from the other partitions.
 func (s *search) run() (err error) {
 	if s.filter.IsSet() {
 		s.Direct = &records.DirectFetcher{ClientID: userconn.ClientID, Dial: s.dial}
@@ -211,8 +211,8 @@ func (s *search) emptyText(failed bool) string {
 	return "No records."
 }
 
-// seek moves the start of the list to a position. It removes the partitions that it cannot search
-// by time, and returns the reason.
+// seek moves the start of the list to a position. It removes the partitions whose lookup by time
+// fails, and returns that error.
 func (s *search) seek(kind, at string) (err error) {
 	v, c := s.v, s.list
 	var offset int64
@@ -299,8 +299,8 @@ func recordPage(v *request, t *metadata.Topic) error {
 	return b.style.Record(r, view).AddTo(v.Page)
 }
 
-// neighbour returns the address of the record before or after an offset, or "" if there is none. If
-// the scan does not finish, it returns the address of the first offset that it has not read.
+// neighbour returns the URL of the record before or after an offset, or "" if there is none. If the
+// scan does not finish, it returns the URL of the first offset that it has not read.
 func (b recordBrowser) neighbour(log records.Cursor, offset int64, backward bool) string {
 	passed := records.Cursor{b.OnlyPartition: {From: offset, To: min(offset, log[b.OnlyPartition].To) + 1}}
 	limits := scanLimits{backward: backward, records: 1, time: shortScanTime}

@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/internal/console/records"
 )
 
-// The links of a record list refer to fixed offsets. The parameter range has the offsets of the
-// whole list, cursor has those that are to be read, and read says how. By default, a page has the
-// first records of the cursor in the list's order.
+// The links of a record list refer to fixed offsets. The query parameter "range" has the offsets of
+// the whole list, "cursor" has those that are to be read, and "read" selects the mode. By default,
+// a page shows the first records of the cursor in the list's order.
 const (
 	readBack = "back" // the last records of the cursor
 	readPage = "page" // all records of the cursor, which an earlier request has shown as one page
@@ -22,7 +22,7 @@ const (
 // maxURLBytes is the length from which common proxies reject a URL.
 const maxURLBytes = 8000
 
-// cursorTopicSep stands between the ranges of a cursor and its topic's id. Links that users saved from
+// cursorTopicSep separates the ranges of a cursor from its topic's id. Links that users saved from
 // earlier releases have only the ranges.
 const cursorTopicSep = "~"
 
@@ -47,7 +47,7 @@ func (b recordBrowser) parseCursor(text string) (records.Cursor, error) {
 
 func (s *search) readsBackward() bool { return s.newestFirst != (s.mode == readBack) }
 
-// resume takes the list and the cursor from the page's address, and warns of missing offsets.
+// resume takes the list and the cursor from the page's URL, and warns of missing offsets.
 func (s *search) resume() (err error) {
 	if s.cursor, err = s.parseCursor(s.v.param("cursor")); err != nil {
 		return err
@@ -96,8 +96,8 @@ func (s *search) locatePage(unread records.Cursor) {
 	s.next, s.prev = s.list.Beyond(s.page, s.newestFirst), s.bounds.Beyond(s.page, !s.newestFirst)
 }
 
-// pinURL replaces the page's address by one that always shows the same records. All links that
-// are derived from it do so too, until restore is called for the page's forms.
+// pinURL replaces the page's URL with one that always shows the same records, so that the links
+// derived from it do so too. Call restore before the page's forms are rendered.
 func (s *search) pinURL() (restore func()) {
 	requested := s.v.URL
 	shown, edge := maps.Clone(s.page), s.list.ScanStart(s.newestFirst)
@@ -109,7 +109,7 @@ func (s *search) pinURL() (restore func()) {
 	return func() { s.v.URL = requested }
 }
 
-// cursorURL returns the link that reads a cursor, or "" if it is empty. Call pinURL first.
+// cursorURL returns the URL that reads a cursor, or "" if the cursor is empty. Call pinURL first.
 func (s *search) cursorURL(mode string, c records.Cursor) string {
 	if len(c) == 0 {
 		return ""

@@ -58,7 +58,7 @@ func numbersIn(body string) []string {
 	return slices.Compact(regexp.MustCompile(`r\d{4}\.`).FindAllString(body, -1))
 }
 
-// linkIn returns the address of the link with a text, or "".
+// linkIn returns the URL of the link with the given text, or "".
 func linkIn(body, text string) string {
 	if m := regexp.MustCompile(`href="([^"]*)"[^>]*>` + text + `</a>`).FindStringSubmatch(body); m != nil {
 		return html.UnescapeString(m[1])

@@ -20,7 +20,8 @@ const (
 	maxSuggestions = 1000
 )
 
-// protoPart has the names under which the user chooses plain Protobuf for values or for keys.
+// protoPart holds the parameter and flag names with which the user selects plain Protobuf (without
+// a schema id) for values or for keys.
 type protoPart struct {
 	label                    string
 	subject, message         string // query parameters
@@ -35,8 +36,8 @@ var (
 	protoParts = []protoPart{protoValues, protoKeys}
 )
 
-// choose returns nil without a subject. It returns the subject's messages even if the chosen one is
-// missing or wrong.
+// choose looks up a Protobuf message in a subject, or returns nil if subject is empty. It returns
+// the names of the subject's messages even if the chosen message is missing or wrong.
 func (p protoPart) choose(v *request, subject, message string) (_ *recordops.Unframed, messages []string, _ error) {
 	if subject == "" {
 		return nil, nil, nil

@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// showsRecords checks one answer. A text that begins with ! must be absent.
+// showsRecords checks one response. A text that begins with ! must be absent.
 func (u user) showsRecords(path string, texts ...string) {
 	u.t.Helper()
 	status, body := u.send(path, "")

@@ -108,7 +108,7 @@ func (c mirrorChange) change(v *request, q kctlmsg.ChangeMirrorRequest) ops.Chan
 	var changed kctlmsg.ChangeMirrorResponse
 	ch := mirrorops.Client{Client: v.ops()}.ActionChange(q, &changed)
 	ch.Confirm = func(ctx context.Context) error {
-		if notes := noteTexts(v, changed.Notes); len(notes) > 0 { // such as a source that does not answer
+		if notes := noteTexts(v, changed.Notes); len(notes) > 0 { // such as an unresponsive source cluster
 			v.ops().Warn("%s", strings.Join(notes, "; "))
 		}
 		err := v.ops().WaitForMetadata(ctx)
@@ -123,9 +123,9 @@ func (c mirrorChange) change(v *request, q kctlmsg.ChangeMirrorRequest) ops.Chan
 	return ch
 }
 
-// isApplied reports whether a mirror and some of its topics are as the change leaves them. It reads the
-// metadata, because the status of a mirror with a failed partition does not say whether it is
-// paused.
+// isApplied reports whether a mirror and the given topics are in the state that the change sets. It
+// reads the metadata, because the status of a mirror with a failed partition does not show whether
+// it is paused.
 func (c mirrorChange) isApplied(im *metadata.Image, name string, topics []string) bool {
 	m, ok := metadata.MirrorsOf(im).Get(name)
 	if !ok || (m.State == metadata.MirrorPaused) != (c.state == metadata.MirrorPaused) {

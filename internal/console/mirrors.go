@@ -23,7 +23,7 @@ var mirrorTones = map[string]page.Tone{
 	kctlmsg.StateMirroring: page.Good, kctlmsg.StatePaused: page.Warn, kctlmsg.StateStopping: page.Warn, kctlmsg.StateFailed: page.Bad,
 }
 
-// progressInfo is how far a mirror, a topic or a partition has got.
+// progressInfo is the mirroring progress of a mirror, a topic or a partition.
 type progressInfo struct {
 	kctlmsg.MirrorLag
 	state     string
@@ -39,8 +39,8 @@ func partProgress(state string, l kctlmsg.MirrorLag, ended bool) progressInfo {
 	return progressInfo{l, state, ended, mirror.LagObstacles(l, 0)}
 }
 
-// badge shows the state. A running copy gets the colour of a warning while it is unknown how much
-// is missing, as when its source cluster does not answer.
+// badge shows the state. A running mirror gets the colour of a warning while its lag is unknown, as
+// when its source cluster does not respond.
 func (p progressInfo) badge() page.Badge {
 	if p.state == kctlmsg.StateMirroring && mirror.PercentCopied(p.MirrorLag, p.obstacles) < 0 {
 		return badge(page.Warn, p.state)
@@ -159,12 +159,12 @@ func showMirror(v *request, m kctlmsg.Mirror) {
 	}
 	showMirrorFindings(v, []kctlmsg.Mirror{m})
 	waits := tableIfAny(v, "Cut-over waits for", "Reason", noteRows(v, m.Waiting))
-	waits.Title = "Why the cutover is waiting" // exports know the table as "cut_over_waits_for"
+	waits.Title = "Why the cutover is waiting" // its key in exports is "cut_over_waits_for"
 	if !m.Ending() {
 		waits.Title = "Why the last cutover did not complete"
 	}
 	showMirrorTopics(v, m)
-	// Exports know the table as "missing_rights".
+	// The table's key in exports is "missing_rights".
 	tableIfAny(v, "Missing rights", "Reason", noteRows(v, m.MissingPermissions)).Title = "Missing permissions"
 	tableIfAny(v, "Not copied", "Reason", noteRows(v, m.Skipped))
 	var users, settings [][]any

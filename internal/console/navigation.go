@@ -33,9 +33,9 @@ func menu(v *request) (groups []page.MenuGroup) {
 	return groups
 }
 
-// autoRefreshes reports whether the browser reloads a page by itself. Pages do not reload if they
-// are expensive (they read records, make a plan, ask every broker or list the object store),
-// or if they change only by their user's actions.
+// autoRefreshes reports whether the browser refreshes a page automatically. Pages are not refreshed
+// if they are expensive (they read records, compute a plan, query every broker or list the object
+// store), or if only their user's actions change them.
 func autoRefreshes(path string) bool {
 	return !slices.Contains([]string{
 		"/topic/messages", "/topic/record", "/topic/settings", "/group/reset", "/config", "/doctor", "/jump",

@@ -70,7 +70,7 @@ func TestConsoleWorksWhileABrokerIsDown(t *testing.T) {
 	u.await(200, "/topic/producers?name=t&format=json", `"partition":0`)
 	u.expectResult(200, "/topic?name=t", "do=Delete records&partition=0&before=1&confirm=t", "Deleted the records before offset 1 in partition 0 of t")
 
-	// A move to the stopped broker cannot finish.
+	// A reassignment to the stopped broker cannot finish.
 	change := func(form string) {
 		t.Helper()
 		retry(t, func() error {
@@ -184,7 +184,7 @@ func TestConsoleDistinguishesHangingFromOpenTransactions(t *testing.T) {
 	u.await(200, messages+"&isolation=uncommitted&format=json", `"time":null`)
 }
 
-// Together, these groups have more positions than the read model holds at once.
+// Together, these groups have more committed offsets than the cluster view can hold.
 func TestConsoleMeasuresLagOfManyGroupsWithManyPartitions(t *testing.T) {
 	testkit.Slow(t)
 	const groups = 1010

@@ -35,8 +35,8 @@ func (v *request) warn(format string, args ...any) {
 	}
 }
 
-// connect returns a Kafka client with the user's permissions. Package userconn says why the check of
-// the login comes second.
+// connect returns a Kafka client with the user's permissions. The revocation check must come after
+// the client is created; package userconn explains why.
 func (v *request) connect(more ...kgo.Opt) (*kgo.Client, error) {
 	client, err := v.Relay.Client(v.identity(), more...)
 	if err != nil || v.auth.Revoked == nil {
@@ -49,8 +49,9 @@ func (v *request) connect(more ...kgo.Opt) (*kgo.Client, error) {
 	return client, nil
 }
 
-// detachFromSession wraps a step that may end the user's own login, and must not be left half done by
-// that. A revocation by somebody else still closes the step's connections.
+// detachFromSession wraps a step that may revoke the user's own credentials, so that the revocation
+// does not cancel the step halfway. A revocation by somebody else still closes the step's
+// connections.
 func detachFromSession(step ops.Step) ops.Step {
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pageTimeout)

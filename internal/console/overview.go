@@ -30,8 +30,8 @@ func toneIf(cond bool, tone page.Tone, value any) any {
 }
 
 // problemCountCell returns the cell for a number of partitions that should be 0. The number is
-// shown as unknown while there is no controller, and so is a 0 while a broker is silent and
-// not yet fenced: the metadata is out of date then.
+// shown as unknown while there is no controller. So is a 0 while a broker is unresponsive but not
+// yet fenced. In both cases the metadata is out of date.
 func problemCountCell(v *request, n int, tone page.Tone) any {
 	if v.view.Controller < 0 {
 		return lastKnownCell(v, n)
@@ -42,8 +42,8 @@ func problemCountCell(v *request, n int, tone page.Tone) any {
 	return toneIf(n > 0, tone, n)
 }
 
-// leaderlessCell is problemCountCell for leaderless partitions. Their number is known as long as the
-// silent brokers lead none.
+// leaderlessCell is problemCountCell for leaderless partitions. Their number is known as long as
+// the unresponsive brokers lead no partition.
 func leaderlessCell(v *request) any {
 	leadsSilently := func(b clusterview.Broker) bool { return b.Node == nil && b.Leaders > 0 }
 	if v.view.Controller < 0 || slices.ContainsFunc(v.view.Brokers, leadsSilently) {
@@ -52,9 +52,8 @@ func leaderlessCell(v *request) any {
 	return toneIf(v.view.Leaderless > 0, page.Bad, v.view.Leaderless)
 }
 
-// lastKnownCell returns the cell for a count that comes from the metadata. Without a controller
-// the cell says "unknown" and gives the last value as a hint. Exports keep a count above 0, as
-// kctl does.
+// lastKnownCell returns the cell for a count that comes from the metadata. Without a controller the
+// cell shows "unknown", with the last value as a hint. Exports keep a count above 0, as kctl does.
 func lastKnownCell(v *request, n int) any {
 	if v.view.Controller >= 0 {
 		return n
@@ -66,8 +65,8 @@ func lastKnownCell(v *request, n int) any {
 	return page.DisplayValue{As: shown, Export: n}
 }
 
-// totalSizeCell returns the cell for a size that is summed over all brokers. While brokers do not
-// answer, a hint says that their share is missing.
+// totalSizeCell returns the cell for a size that is summed over all brokers. While some brokers do
+// not respond, a hint indicates that their share is missing.
 func totalSizeCell(v *request, size clusterview.Count) any {
 	if size.Known() && len(v.view.Unreported) > 0 {
 		return page.Hinted{Value: page.Bytes(size), Hint: "on live brokers"}
@@ -110,7 +109,7 @@ func overviewPage(v *request) error {
 	return nil
 }
 
-// setHealthHeadline sets the page's lead sentence to the health of the cluster.
+// setHealthHeadline sets the page's headline to the health of the cluster.
 func setHealthHeadline(v *request, c health.Cluster, r health.Result) {
 	const healthyText = "brokers are responding, every partition has a leader, and all replicas are in sync"
 	first, bad := health.MostSevere(r.Findings)
@@ -124,7 +123,7 @@ func setHealthHeadline(v *request, c health.Cluster, r health.Result) {
 		return
 	}
 	v.Headline(tones[first.Severity], cmp.Or(health.Headline(c, v.firstLeaderlessPartition(), time.Now()), findingHeadline(first)))
-	switch { // the notes that scripts know
+	switch { // scripts match these notes in exports
 	case v.Format() == "":
 	case first.Severity == health.Critical:
 		v.Note(page.Bad, "Critical: data or service is at risk now. See the findings.")
@@ -161,8 +160,8 @@ func emptyGroupsText(v *request, sentence string) string {
 	return "Some groups could not be listed: a group coordinator is loading or cannot be reached."
 }
 
-// setGroupHeadline points out a lagging group at the top of the page. It replaces a lead sentence
-// that says that all is well, and is added below any other lead sentence.
+// setGroupHeadline highlights a lagging group at the top of the page. It replaces a headline that
+// reports no problem, and is added below any other headline.
 func setGroupHeadline(v *request, g clusterview.Group) {
 	behind := fmt.Sprintf("%s is %s behind.", page.Truncate(g.ID, 200), page.DisplayText(page.Millis(g.TimeLagMs)))
 	if g.TimeLagMs <= 0 {
@@ -196,7 +195,7 @@ func slowestGroups(v *request) {
 			}
 		}
 	}
-	slices.SortFunc(groups, func(a, b *clusterview.Group) int { // as unsigned, the unknown come first
+	slices.SortFunc(groups, func(a, b *clusterview.Group) int { // compared as unsigned, unknown lags sort first
 		if order := cmp.Or(cmp.Compare(uint64(b.TimeLagMs), uint64(a.TimeLagMs)), cmp.Compare(b.Lag, a.Lag)); order != 0 {
 			return order
 		}
@@ -286,7 +285,7 @@ func showConnectInstructions(v *request) {
 	first, _, _ := strings.Cut(addresses, ",")
 	target := humanize.ShellQuote(first)
 	if protocol == "PLAINTEXT" {
-		target += " --profile -" // a selected profile would add its TLS and login
+		target += " --profile -" // a profile would add its TLS and credentials
 	}
 	shell := v.Code("Produce and consume", strings.ReplaceAll("kctl topic create hello -b ADDR\n"+
 		"echo 'first record' | kctl produce hello -b ADDR\n"+

@@ -37,7 +37,7 @@ const (
 		"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 )
 
-// Backend is what the pages need of a running broker.
+// Backend is the parts of a running broker that the pages use.
 type Backend struct {
 	ID     int32
 	Name   string // of the cluster
@@ -50,17 +50,17 @@ type Backend struct {
 	HTTP   memory.HTTPPools // for forms
 	// AllowsAny reports whether Decide allows a request for some name.
 	AllowsAny func(acl.Request) bool
-	// Findings is the examination behind the pages.
+	// Findings provides the results of the cluster health checks.
 	Findings HealthChecker
-	// Events reads a page of the history.
+	// Events reads a page of the event history.
 	Events func(context.Context, kctlmsg.EventQuery, health.AuthorizeFunc) kctlmsg.Events
-	// FencedFor is how long this broker has known another to be fenced.
+	// FencedFor returns how long this broker has known another broker to be fenced.
 	FencedFor func(metadata.BrokerID) time.Duration
-	// RequestName returns what people call the API that metrics know by this label.
+	// RequestName returns the readable name of the API that has this label in the metrics.
 	RequestName func(label string) string
 }
 
-// PageOptions says who may see and change what.
+// PageOptions configures the web console, and who may view and change what.
 type PageOptions struct {
 	// Backend returns nil while the broker starts.
 	Backend func() *Backend
@@ -72,7 +72,8 @@ type PageOptions struct {
 	RedirectURL string
 	// Without security, Loopback or Records allows reading records, and Loopback or Write allows changes.
 	Loopback, Records, Write bool
-	// Hosts are accepted in the Host header, beside addresses, localhost and advertised hosts.
+	// Hosts are accepted in the Host header, in addition to IP addresses, localhost and advertised
+	// hosts.
 	Hosts []string
 }
 
@@ -194,14 +195,14 @@ func (s *site) handler(rt route) http.HandlerFunc {
 	}
 }
 
-// bindHTTP sets the request that the visit answers, and starts its timeout.
+// bindHTTP sets the HTTP request and the response writer, and starts the page's timeout.
 func (v *request) bindHTTP(w http.ResponseWriter, r *http.Request) (cancel context.CancelFunc) {
 	v.w, v.r = w, r
 	v.ctx, cancel = context.WithTimeout(r.Context(), pageTimeout)
 	return cancel
 }
 
-// serve answers a user who is logged in.
+// serve responds to an authenticated user.
 func (v *request) serve(rt route) {
 	if v.Format() != "" {
 		select {
@@ -233,8 +234,8 @@ func (v *request) respond(err error) {
 	}
 }
 
-// respondSessionEnded drops the page. The redirect of an action that has succeeded stays, because
-// users may revoke themselves.
+// respondSessionEnded discards the page, and responds that the session has ended. The redirect of
+// an action that has succeeded is kept, because users may revoke themselves.
 func (v *request) respondSessionEnded(w http.ResponseWriter, r *http.Request, status int, _ string) {
 	v.w, v.r, v.Page = w, r, &page.Page{URL: r.URL, Title: loginTitle}
 	v.respond(httpErrorf(status, "Your session has ended. A change that was in progress may have taken effect."))

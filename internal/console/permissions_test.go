@@ -90,8 +90,8 @@ func aclEntry(op, kind, name string) kmsg.CreateACLsRequestCreation {
 	}
 }
 
-// Every route and private request has a row in permissions.md or protocol/kctlmsg/permissions.md,
-// and needs that permission.
+// Every route and kctl request has a row in permissions.md or protocol/kctlmsg/permissions.md, and
+// requires the permission in that row.
 func TestPermissionsTableIsComplete(t *testing.T) {
 	var listed []string
 	for _, row := range readPermissionRows() {
@@ -133,14 +133,15 @@ func TestPermissionsTableIsComplete(t *testing.T) {
 }
 
 // aclFixture is a broker with a topic, a group and a transaction called public, and the same called
-// salaries. Beside the users of cast, "nobody" has no rights, and "mon" has all but for salaries.
+// salaries. In addition to the users from testUsers, "nobody" has no permissions, and "mon" has all
+// permissions except on salaries.
 type aclFixture struct {
 	user
 	kafka string
 }
 
-// testUsers is the users of a row: one with exactly its rights, and for each right one who has
-// everything, but a Deny of it.
+// testUsers returns the users that test a row: one with exactly its permissions, and for each
+// permission one who is allowed everything but has a Deny ACL for that permission.
 func (row permissionRow) testUsers() (exact string, denied []string) {
 	for _, r := range row.permissions {
 		denied = append(denied, fmt.Sprintf("deny%dof%d", r.Operation, r.ResourceType))
@@ -225,8 +226,8 @@ func startACLFixture(t *testing.T, rows []permissionRow) aclFixture {
 	return g
 }
 
-// httpCall comes through a proxy, so that the loopback address opens nothing. A POST carries a valid
-// token and no action.
+// httpCall sends a request as if through a proxy, so that the loopback address grants no access. A
+// POST carries a valid token and no action.
 func (g aclFixture) httpCall(name, method, path string) (int, string) {
 	const query = "?name=public&id=1&partition=0&offset=0&to=oldest"
 	path = strings.Replace(path, "{file}", "console.css", 1)
@@ -251,8 +252,8 @@ func (g aclFixture) httpCall(name, method, path string) (int, string) {
 	return resp.StatusCode, string(certstest.Must(io.ReadAll(resp.Body)))
 }
 
-// call sends a private request on a new connection. Like visit it returns 401 if the broker closes
-// the connection, and 403 if it refuses.
+// call sends a kctl request on a new connection. To match httpCall, it returns 401 if the broker
+// closes the connection, and 403 if the broker denies the request.
 func (g aclFixture) call(name, key, body string) (int, string) {
 	c := certstest.Must(net.Dial("tcp", g.kafka))
 	defer func() { _ = c.Close() }()
@@ -281,7 +282,7 @@ func (g aclFixture) call(name, key, body string) (int, string) {
 		Code   int16 `json:"error_code"`
 		Status int   `json:"status"` // of the schema registry
 	}
-	_ = json.Unmarshal(reply[5:], &failure) // another answer is no refusal
+	_ = json.Unmarshal(reply[5:], &failure) // a response of another shape is no denial
 	denials := []int16{kerr.ClusterAuthorizationFailed.Code}
 	if slices.Contains([]string{"10086", "10088", "10089"}, key) {
 		denials = []int16{kerr.GroupAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code}
@@ -342,7 +343,8 @@ func (row permissionRow) try(t *testing.T, what string, as func(user string) (in
 		if got != status {
 			t.Errorf("%s as %q: status %d, want %d: %s", what, name, got, status, submatches(`class="note bad"(.*)`, body))
 		}
-		// The list of ACLs names the Deny itself, as DescribeAcls does. Only a Deny hides metrics.
+		// The list of ACLs includes the Deny ACL itself, as DescribeAcls does. Only a Deny ACL
+		// hides metrics.
 		shown := strings.HasSuffix(what, "/acls") || what == "GET /metrics" && name == exact
 		if strings.Contains(body, "salaries") && !shown {
 			t.Errorf("%s shows %q a hidden name: %q", what, name, submatches(`(.{0,80}salaries.{0,80})`, body))

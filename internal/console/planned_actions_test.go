@@ -21,7 +21,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// awaitPlan waits until a page shows a plan with a text, and returns the form that carries it out.
+// awaitPlan waits until a page shows a plan with the given text, and returns the form that executes
+// the plan.
 func (u user) awaitPlan(path, text string) string {
 	u.t.Helper()
 	body := u.awaitMatch(path, regexp.QuoteMeta(text), `name="seen"`)
@@ -70,7 +71,7 @@ func TestSkipAdvancesPastExactlyOneRecord(t *testing.T) {
 		from, record int64
 		more, value  string
 	}{
-		{0, 0, "&text=false", "committed: true"}, // a search is for other pages
+		{0, 0, "&text=false", "committed: true"}, // search parameters do not apply here
 		{1, 2, "&level=read_uncommitted", "committed: false"},
 		{1, 4, "&level=read_committed", "committed: true"},
 		{3, 4, "&level=not+known", "committed: true"},
@@ -201,7 +202,7 @@ func TestBackUpAndRestoreATopic(t *testing.T) {
 		u.expect(400, "/backups/restore?"+bad, "")
 	}
 
-	// A deleted topic is suggested, and gets its own name back.
+	// A deleted topic is suggested, and is restored under its original name.
 	if _, err := kadm.NewClient(client).DeleteTopic(t.Context(), "t"); err != nil {
 		t.Fatal(err)
 	}
@@ -259,7 +260,7 @@ func TestPauseAndResumeAMirror(t *testing.T) {
 	u.await(200, messages, ">meanwhile<")
 	u.expect(404, "/mirrors/pause?mirror=other", "")
 
-	for range 100 { // the console's metadata sometimes trails the change, which is no reason for doubt
+	for range 100 { // metadata that trails the change must cause no warning
 		u.expectResult(200, pause, form, "note good")
 		u.expectResult(200, resume, u.awaitPlan(resume, "will resume"), "note good")
 	}

@@ -22,10 +22,10 @@ import (
 )
 
 func produceForm(v *request, t *metadata.Topic) {
-	if metadata.IngestOf(t) != nil { // topicTab says why
+	if metadata.IngestOf(t) != nil { // topicTab shows the reason
 		return
 	}
-	shown := protoParams(v) // new records get the encoding in which the page shows the others
+	shown := protoParams(v) // encode new records as the page decodes the others
 	const plainHelp = "Encodes the JSON as Protobuf without a schema id."
 	v.addAction(page.Form{Title: "Produce", Fold: "Encode with a schema", Fields: []page.Field{
 		{Name: "key", Label: "Key", Hint: "null"},
@@ -180,8 +180,8 @@ func resendForm(v *request, t *metadata.Topic, old *kgo.Record) {
 const keySearchTime = 15 * time.Second
 
 // sendRecord produces a record and redirects to its topic. If the record's partition is negative,
-// its key chooses the partition. A tombstone also erases the other stored forms of its key, unless
-// it is an exact copy.
+// its key determines the partition. A tombstone also erases the other stored encodings of its key,
+// unless it is resent unchanged.
 func sendRecord(v *request, r *kgo.Record, codec *recordops.Codec, from recordops.RecordOrigin) error {
 	erasure := recordops.KeyEraser{Client: v.ops(), Codec: codec, Topic: r.Topic}
 	search, cancel := context.WithTimeout(v.ctx, keySearchTime)

@@ -138,7 +138,7 @@ func reassignPartition(v *request) (ch ops.Change, _ error) {
 	}
 	v.setSuccessMessage("The reassignment of %s has started.", plan.Reassignments[0])
 	ch = plan.Change(v.ops(), throttle, nil)
-	ch.Confirm = nil // the page shows the move run
+	ch.Confirm = nil // the page shows the progress
 	return ch, nil
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// The throttle that the page shows and changes is the one that limits the copy.
+// The throttle that the page shows and changes is the one that limits the reassignment.
 func TestThrottleFormsChangeTheRunningReassignment(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := karsttest.StartCluster(t, 2, settings(on, loopback)...)
@@ -34,7 +34,8 @@ func TestThrottleFormsChangeTheRunningReassignment(t *testing.T) {
 	u.expectResult(200, "/moves", "do=Set throttle&rate=2KiB/s", "The throttle of 1 reassignment was set to 2.0 KiB/s.")
 	u.await(200, "/moves?format=json", `"throttle":2048`)
 
-	// Kafka's own throttle is not the console's to remove, but it is the one in effect.
+	// The console does not remove a throttle that was set with Kafka's own settings, but shows it
+	// as the one in effect.
 	list := []kadm.AlterConfig{{Name: "leader.replication.throttled.replicas", Value: new("*")}}
 	rate := []kadm.AlterConfig{{Name: "leader.replication.throttled.rate", Value: new("1500")}}
 	_, err1 := admin.AlterTopicConfigs(t.Context(), list, "t")

@@ -13,14 +13,15 @@ import (
 	"github.com/karstlog/karst/internal/ops/partitionops"
 )
 
-// noteBalance says what the balancer does, or that a rebalance would help.
+// noteBalance adds a note about what the automatic balancer is doing, or that a rebalance would
+// help.
 func noteBalance(v *request) {
 	for _, b := range v.view.Brokers {
 		if b.ID != v.view.Controller || b.Node == nil || len(v.view.Brokers) < 2 {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(v.ctx, adviceTimeout)
-		balance, _ := ops.BalanceAt(ctx, v.ops(), b.ID) // only advice; the doctor's page says why it is missing
+		balance, _ := ops.BalanceAt(ctx, v.ops(), b.ID) // optional; the doctor page reports a failure
 		cancel()
 		if note := health.BalanceNote(balance); note != "" {
 			v.Note(page.Info, note)
@@ -28,18 +29,17 @@ func noteBalance(v *request) {
 	}
 }
 
-// adviceTimeout limits the wait for the advice to rebalance, so that the page of moves loads
+// adviceTimeout limits the wait for the advice to rebalance, so that the reassignments page loads
 // quickly.
 const adviceTimeout = 500 * time.Millisecond
 
-// reassignmentTabs links the two pages about moves.
+// reassignmentTabs links the two pages about reassignments.
 func reassignmentTabs(v *request, current string) {
 	v.Tab, v.Tabs = current, []page.Link{link("Running", "/moves"), link("Rebalance", "/moves/rebalance")}
 }
 
-// setRebalanceHeadline sets the page's lead sentence to a summary of the plan. An empty plan is a
-// warning while a broker does not answer, because the plan leaves that broker's replicas
-// alone.
+// setRebalanceHeadline sets the page's headline to a summary of the plan. An empty plan is a
+// warning while a broker does not respond, because the plan ignores that broker's replicas.
 func setRebalanceHeadline(v *request, moves int, description string) {
 	switch {
 	case moves > 0:
@@ -105,8 +105,9 @@ func rebalancePage(v *request) error {
 	return nil
 }
 
-// startRebalance starts a plan that was made for this request. Logs grow, so it may differ a little
-// from the one that the user saw. It must not copy much more.
+// startRebalance starts a plan that was computed for this request. Logs grow, so the plan may
+// differ a little from the one that the user saw, but it is rejected if it would copy much more
+// data.
 func startRebalance(v *request, plan partitionops.Plan) (ch ops.Change, _ error) {
 	throttle, badThrottle := partitionops.ParseThrottle(v.input("throttle"))
 	seen, err := requiredNumber[int64]("copies", v.input("copies"))
@@ -120,6 +121,6 @@ func startRebalance(v *request, plan partitionops.Plan) (ch ops.Change, _ error)
 	v.setSuccessMessage("Started: %s.", describeRebalance(v, plan, throttle))
 	v.redirect = "/moves"
 	ch = plan.Change(v.ops(), throttle, nil)
-	ch.Confirm = nil // that page shows the moves run
+	ch.Confirm = nil // that page shows the progress
 	return ch, nil
 }

@@ -22,14 +22,14 @@ const (
 	typicalBatchBytes = 16 << 20
 	schemaBytes       = 8 << 20 // of parsed schemas, for one page or tail
 	scanTime          = 5 * time.Second
-	shortScanTime     = time.Second // for a search that has something to show
+	shortScanTime     = time.Second // for a search that has already found a record
 	maxFilter         = 1000
 	maxColumns        = 8
 	allPartitions     = "all"
 )
 
 // recordBrowser reads the records of a topic with the filter, codec and display style that the
-// page's query parameters choose.
+// page's query parameters select.
 type recordBrowser struct {
 	records.Reader
 	v      *request
@@ -52,8 +52,8 @@ func newCodec(v *request) *recordops.Codec {
 	return recordops.NewCodec(schemaops.New(v.ops()).LimitCache(schemaBytes))
 }
 
-// requireRecordAccess returns an error unless the console shows records and the user has the permission
-// to read the topic.
+// requireRecordAccess returns an error unless viewing records is enabled and the user has the
+// permission to read the topic.
 func (v *request) requireRecordAccess(t *metadata.Topic) error {
 	if !v.featureAllowed(v.site.Records) {
 		return httpErrorf(http.StatusForbidden,
@@ -62,11 +62,11 @@ func (v *request) requireRecordAccess(t *metadata.Topic) error {
 	if err := v.require(acl.Read, acl.Topic, t.Name); err != nil {
 		return err
 	}
-	v.auditAccess(acl.Read, acl.Topic, t.Name, true) // the brokers audit only refused fetches
+	v.auditAccess(acl.Read, acl.Topic, t.Name, true) // the brokers audit only denied fetches
 	return nil
 }
 
-// newRecordBrowser builds a browser from the query parameters. The caller must have called
+// newRecordBrowser builds a recordBrowser from the query parameters. The caller must have called
 // requireRecordAccess.
 func newRecordBrowser(v *request, t *metadata.Topic) (b recordBrowser, err error) {
 	b = recordBrowser{
@@ -150,7 +150,7 @@ func (b *recordBrowser) reserveScan(bytes int) (granted int, release func(), _ e
 	return bytes, func() { reservation.Release(); <-scans }, nil
 }
 
-// scan reads records with the browser's filter.
+// scan reads the records that match the filter.
 func (b recordBrowser) scan(c records.Cursor, s scanLimits) ([]*records.Record, records.Cursor, error) {
 	bytes, release, err := b.reserveScan(scanBytes)
 	if err != nil {
@@ -160,7 +160,7 @@ func (b recordBrowser) scan(c records.Cursor, s scanLimits) ([]*records.Record, 
 	return b.newScan(s, bytes).Run(b.v.ctx, c)
 }
 
-// scanLimits says in which direction a scan reads, and when it ends.
+// scanLimits specifies the direction of a scan, and when it ends.
 type scanLimits struct {
 	backward bool
 	records  int
@@ -168,7 +168,8 @@ type scanLimits struct {
 	eager    bool // a search ends after shortScanTime if it has found a record
 }
 
-// newScan prepares a scan with the browser's filter. The caller must have called reserveScan.
+// newScan prepares a scan for the records that match the filter. The caller must have called
+// reserveScan.
 func (b recordBrowser) newScan(l scanLimits, bytes int) records.Scan {
 	s := records.Scan{Backward: l.backward, Limit: l.records, Bytes: bytes, Deadline: time.Now().Add(l.time)}
 	if b.filter.IsSet() {

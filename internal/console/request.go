@@ -27,7 +27,8 @@ import (
 
 const readOnly = "The console is read-only. To allow changes, enable security or set karst.console.write=true"
 
-// request is one request and the page that answers it.
+// request is the state of one HTTP request to the console, including the page that is built as its
+// response.
 type request struct {
 	*page.Page
 	*Backend
@@ -41,15 +42,15 @@ type request struct {
 	hasSession        bool
 	form              slowclient.Body
 	host              netip.Addr
-	view              *clusterview.View // not filtered: pages must ask may
+	view              *clusterview.View // unfiltered: pages must check permissions
 	client            *kgo.Client       // acts as the principal
 	admin             *kadm.Client
 	redirect          string
-	resultMessage     string // what an action has changed
+	resultMessage     string // describes what the action has changed
 	neutralResult     bool
 	cannotApply       error                                      // why the posted form must not be applied
-	applying          bool                                       // its change has begun
-	failure           error                                      // of its action
+	applying          bool                                       // the form's change has begun
+	failure           error                                      // the error of the form's action
 	impairments       func(int32) (kctlmsg.ImpairedBroker, bool) // set by the first call of impairment
 }
 
@@ -144,8 +145,8 @@ func (v *request) may(op acl.Operation, t acl.ResourceType, name string) bool {
 
 func (v *request) seesTopic(name string) bool { return v.may(acl.Describe, acl.Topic, name) }
 
-// require returns an error unless the user may perform op on the resource. Unlike may, it
-// writes a refusal to the audit log, so it is for resources that the request itself names.
+// require returns an error unless the user may perform op on the resource. Unlike the method may,
+// it writes a denial to the audit log, so use it for resources that the request itself names.
 func (v *request) require(op acl.Operation, t acl.ResourceType, name string) error {
 	d := v.decide(op, t, name)
 	if d.Allowed {
@@ -262,8 +263,8 @@ func urlByName(path, name string) string { return path + "?name=" + url.QueryEsc
 
 func topicLink(name string) page.Link { return link(name, urlByName("/topic", name)) }
 
-// urlByID is the address of a group or transaction. The id is escaped twice, because browsers
-// rewrite line breaks and invalid UTF-8 in the hidden fields of forms.
+// urlByID returns the URL of the page of a group or transaction. The id is escaped twice, because
+// browsers rewrite line breaks and invalid UTF-8 in the hidden fields of forms.
 func urlByID(path, id string) string { return urlByName(path, url.PathEscape(id)) }
 
 func (v *request) idParam() string {

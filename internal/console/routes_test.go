@@ -32,18 +32,19 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// routeCase says how to keep a route busy. A GET or DELETE without a case answers at once.
+// routeCase describes how to keep a request to a route in progress. A GET or DELETE without a case
+// responds immediately.
 type routeCase struct {
 	addr, pattern string // allRoutes sets them
-	public        bool   // it needs no login
+	public        bool   // it needs no authentication
 
 	query, header string
 	waitsIn       string // a function in which the call waits
 
-	body     string // a sound one; "" if the route reads none
+	body     string // a valid body; "" if the route reads none
 	maxBytes int
-	// denseBodies are the bodies with most entries. The part between < and > is repeated, with a
-	// counter for #.
+	// denseBodies are templates for the bodies with the most entries. The part between < and > is
+	// repeated, with a counter in place of #.
 	denseBodies []string
 }
 
@@ -130,7 +131,7 @@ type routeFixture struct {
 	t        *testing.T
 	client   *kgo.Client
 	provider *ssotest.Provider
-	names    *strings.Replacer // fills a pattern in
+	names    *strings.Replacer // fills in a pattern's placeholders
 	browser  user
 	restAddr string
 	users    int
@@ -193,11 +194,11 @@ func (g *routeFixture) prepare(c routeCase, user, body string) *routeCall {
 	return &routeCall{g.t, conn, bufio.NewReader(conn), strings.Join(head, "\r\n") + "\r\n", body}
 }
 
-// send ignores errors, because a broker that has answered may close the connection.
+// send ignores errors, because a broker that has responded may close the connection.
 func (c *routeCall) send(text string) { _, _ = io.WriteString(c.conn, text) }
 
-// readResponse returns the next status, and the beginning of its body. The body may be cut off. The
-// status is 0 if the broker has closed the connection before it.
+// readResponse returns the next status, and the beginning of its body. The body may be truncated.
+// The status is 0 if the broker closed the connection before it sent one.
 func (c *routeCall) readResponse() (status int, text string) {
 	resp, err := http.ReadResponse(c.responses, nil)
 	if errors.Is(err, io.ErrUnexpectedEOF) {
@@ -224,8 +225,8 @@ func someGoroutineIsIn(function string) bool {
 	return strings.Contains(string(stacks[:runtime.Stack(stacks, true)]), function)
 }
 
-// revokeInTheMiddle revokes the login while the route reads its body or waits. A route that does
-// neither is still reading the header.
+// revokeInTheMiddle revokes the user while the route is reading its body or waiting. For a route
+// that does neither, the broker is still reading the header.
 func (g *routeFixture) revokeInTheMiddle(c routeCase) {
 	g.users++
 	user := fmt.Sprint("user", g.users)
@@ -263,7 +264,7 @@ func (g *routeFixture) revokeInTheMiddle(c routeCase) {
 	}
 }
 
-// denseBody returns a body of nearly size bytes.
+// denseBody expands a template into a body of nearly size bytes.
 func denseBody(shape string, size int) string {
 	parts := regexp.MustCompile(`(?s)^(.*)<(.*)>(.*)$`).FindStringSubmatch(shape)
 	room := size - len(shape) - 200 // for a form's token
@@ -278,9 +279,9 @@ func denseBody(shape string, size int) string {
 	return string(text) + parts[3]
 }
 
-// sendDenseBody sends a body with as many entries as fit. A user without a permission must be refused
-// before the body is read. For another, the broker may allocate only a few copies of it: an entry
-// that is decoded takes ten to a hundred times its text.
+// sendDenseBody sends a body with as many entries as fit. A user without the permission must be
+// denied before the body is read. For any other user, the broker may allocate only a few times the
+// size of the body, whereas a decoded entry takes ten to a hundred times the size of its text.
 func (g *routeFixture) sendDenseBody(c routeCase, shape string) {
 	const copies, others = 8, 8 << 20
 	if raceEnabled {

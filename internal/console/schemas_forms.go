@@ -46,7 +46,7 @@ func (v schemaRequest) addSchemaForm(from state.Version) {
 		}}, f.Fields...)
 	}
 	if v.input("do") == f.Title {
-		f = v.request.withSubmittedValues(f) // after a comparison, the user goes on with the same text
+		f = v.request.withSubmittedValues(f) // keep the text for editing after a comparison
 	}
 	subject := cmp.Or(from.Subject, strings.TrimSpace(v.input("subject")))
 	v.addAction(f, func() (ops.Change, error) { return v.submitSchema(subject) })
@@ -99,7 +99,7 @@ func (v schemaRequest) compareSchema(draft state.Version) error {
 		return toHTTPError(err)
 	}
 	if latest, err := v.registry.Version(v.ctx, draft.Subject, state.Latest, false); err == nil { // if it has one
-		if parsed, err := v.registry.Parse(v.ctx, draft); err == nil { // so that spelling makes no difference
+		if parsed, err := v.registry.Parse(v.ctx, draft); err == nil { // so that formatting makes no difference
 			draft.Text = parsed.Text(schema.FormStored)
 		}
 		draft.Metadata, draft.RuleSet = cmp.Or(draft.Metadata, latest.Metadata), cmp.Or(draft.RuleSet, latest.RuleSet)

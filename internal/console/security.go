@@ -30,8 +30,8 @@ func securityTab(tab string, show func(*request) error) func(*request) error {
 	}
 }
 
-// explainSecurity replaces the pages about users, ACLs and tokens while security is
-// off. It tells people how to turn security on. Exports and posted forms get status 404.
+// explainSecurity replaces the pages about users, ACLs and tokens while security is off, and
+// explains how to enable it. Exports and posted forms get status 404.
 func explainSecurity(v *request) error {
 	v.Live = false
 	if v.Format() != "" || v.posted() {
@@ -126,7 +126,7 @@ func aclsPage(v *request) error {
 		return toHTTPError(err)
 	}
 	var rows [][]any
-	for _, b := range all.Sorted() { // in Kafka's words, as the forms take them
+	for _, b := range all.Sorted() { // with Kafka's names, which the forms accept
 		permission := badge(page.Bad, kmsg.ACLPermissionType(b.Permission).String())
 		if b.Permission == acl.Allow {
 			permission.Tone = page.Good
@@ -188,7 +188,7 @@ func checkAccess(v *request) error {
 	return nil
 }
 
-// patternWarning says why an ACL does not match what it seems to, or is empty.
+// patternWarning explains why an ACL does not match what it appears to match, or returns "".
 func patternWarning(b acl.Binding) string {
 	switch {
 	case metadata.ACL(b).HasInvalidTopicName():
@@ -199,7 +199,7 @@ func patternWarning(b acl.Binding) string {
 	return ""
 }
 
-// formatResource writes the resource of an ACL as the forms read it.
+// formatResource formats the resource of an ACL in the syntax that the forms accept.
 func formatResource(b acl.Binding) string {
 	text := strings.ToLower(b.Type.String()) + " " + b.Name
 	if b.Pattern == acl.Prefixed {
@@ -245,7 +245,8 @@ func removeACLs(v *request, have ops.ACLs) (ch ops.Change, _ error) {
 	return v.confirmLockout(v.ops().ACLChange(found, false, nil), ops.AccessChange{Remove: found}), err
 }
 
-// confirmLockout returns ch, with the question about a lockout if it removes the last administrator.
+// confirmLockout returns ch, which requires a confirmation if it would lock out the last
+// administrator.
 func (v *request) confirmLockout(ch ops.Change, change ops.AccessChange) ops.Change {
 	v.ops().ConfirmLockout(v.ctx, &ch, change, func() *kctlmsg.Caller { return &kctlmsg.Caller{Principal: v.principal} })
 	return ch

@@ -98,8 +98,8 @@ func settingForm(v *request, scope string, r ops.Resource) {
 	})
 }
 
-// localSettings reads a resource's settings from this broker, which answers even if other brokers do
-// not. It returns nothing if the user may not describe the settings.
+// localSettings reads a resource's settings from this broker, which responds even if other brokers
+// do not. It returns nothing if the user may not describe the settings.
 func (v *request) localSettings(r ops.Resource, keys ...string) map[string]string {
 	kind, name := acl.Cluster, acl.ClusterName
 	if r.Kind == kmsg.ConfigResourceTypeTopic {
@@ -171,7 +171,7 @@ func logLevel(ctx context.Context, v *request, id int32) error {
 		v.setSuccessMessage("Broker %d logs at level %s until it restarts.", id, v.input("level"))
 		level := ops.Resource{Kind: kind, Name: fmt.Sprint(id)}.Set(v.input("level"), root.Name)
 		ch := configops.Change(v.ops(), level, func([]ops.Alteration) {})
-		ch.Confirm = nil // only the broker that has answered has the level
+		ch.Confirm = nil // the level applies only to that one broker
 		return ch, nil
 	})
 	return nil

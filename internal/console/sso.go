@@ -16,11 +16,11 @@ import (
 	"github.com/karstlog/karst/internal/security/sso"
 )
 
-// Single sign-on keeps nothing for a browser that has not logged in, so unauthenticated clients
-// cannot fill the memory or displace an attempt. The state carries the attempt: a random value, its
-// deadline and the page to return to. A signature binds it to the browser's cookie, and the nonce
-// and PKCE's verifier are derived from both. Nobody can finish in one browser what began in
-// another.
+// Single sign-on stores nothing for a browser that has not logged in, so unauthenticated clients
+// cannot exhaust the memory or evict another attempt. The OAuth state parameter carries the
+// attempt: a random value, its deadline and the page to return to. A signature binds it to the
+// browser's cookie, and the nonce and the PKCE verifier are derived from both. An attempt can
+// therefore be finished only in the browser that began it.
 const (
 	signOnPath     = "/login/sso"
 	callbackPath   = "/login/callback"
@@ -62,7 +62,7 @@ func finishSignOn(v *request) error {
 		return expired
 	}
 	attempt := v.newSignOnAttempt(parts[:3]...)
-	deadline, _ := strconv.ParseInt(parts[1], 10, 64) // it counts only if it is signed
+	deadline, _ := strconv.ParseInt(parts[1], 10, 64) // trusted only once the signature is checked
 	next, _ := base64.RawURLEncoding.DecodeString(parts[2])
 	if !hmac.Equal([]byte(attempt.State), []byte(v.param("state"))) || time.Now().Unix() > deadline {
 		return expired
@@ -91,8 +91,8 @@ func (v *request) newSignOnAttempt(parts ...string) sso.Attempt {
 	}
 }
 
-// safeReturnURL returns an address if it is a page of the console, so that a login never leads
-// elsewhere.
+// safeReturnURL returns the given URL if it is a page of the console, and "/" otherwise, so that
+// logging in never redirects to another site.
 func safeReturnURL(address string) string {
 	path, _, _ := strings.Cut(address, "?")
 	if len(address) <= maxReturnBytes && slices.ContainsFunc(routes(), func(rt route) bool { return rt.path == path }) {

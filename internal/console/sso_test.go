@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// expectError checks the status and the text of one answer.
+// expectError checks the status and the text of one response.
 func (u user) expectError(want int, text, path, form string, header ...string) {
 	u.t.Helper()
 	if status, body := u.send(path, form, header...); status != want || !strings.Contains(body, text) {

@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// messageFreshness is how long a success message is shown as current. The message is part of the page's
-// address, which can be opened again when the change has been undone.
+// messageFreshness is how long a success message is shown as current. The message is part of the
+// page's URL, which may be opened again after the change has been undone.
 const messageFreshness = 2 * time.Minute
 
 // setSuccessMessage sets the message that the next page shows if the current action succeeds.
@@ -28,8 +28,8 @@ func (v *request) setNeutralMessage(format string, args ...any) {
 	v.neutralResult = true
 }
 
-// withSuccessMessage adds the action's success message to a redirect address. The message is
-// signed, so that a forged link cannot make the console show a text of the forger's choice.
+// withSuccessMessage adds the action's success message to a redirect URL. The message is signed, so
+// that a forged link cannot make the console show arbitrary text.
 func (v *request) withSuccessMessage(address string, now time.Time) string {
 	path, query, _ := strings.Cut(address, "?")
 	q, _ := url.ParseQuery(query) // the console wrote it
@@ -43,7 +43,7 @@ func (v *request) withSuccessMessage(address string, now time.Time) string {
 	return path + "?" + q.Encode()
 }
 
-// signMessage returns the time of a message, followed by a signature of both.
+// signMessage returns the time of a message, followed by a signature of the time and the text.
 func (v *request) signMessage(text string, unix int64) string {
 	at := strconv.FormatInt(unix, 10) + "."
 	return at + v.site.sessions.sign("said", v.cookie, at+text)[:24]

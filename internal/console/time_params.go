@@ -10,10 +10,12 @@ import (
 	"github.com/karstlog/karst/internal/util/timeparse"
 )
 
-// A form with a time sends the browser's zone in the parameter zone, so that its address means the
-// same instant in every browser. Without scripts, times are both shown and read in UTC.
+// A form with a time field sends the browser's time zone in the parameter "zone", so that its URL
+// means the same instant in every browser. Without JavaScript, times are both shown and parsed in
+// UTC.
 
-// parseTime reads a time as kctl does, but in the browser's zone unless the text names another.
+// parseTime parses a time as kctl does, but in the browser's time zone unless the text specifies
+// another.
 func (v *request) parseTime(text string) (time.Time, error) {
 	text = strings.TrimPrefix(strings.TrimSpace(text), "@")
 	zone, err := time.LoadLocation(v.param("zone"))
@@ -29,7 +31,7 @@ func (v *request) parseTime(text string) (time.Time, error) {
 	case number && (text == "" || strings.ContainsAny(text, "+-.")): // it is probably meant as a shift
 		return time.Time{}, invalid("%q is not a valid time. Use a format such as 2026-01-31 14:30 or -2h.", text)
 	case !number && noAge == nil:
-		text = "-" + text // nothing lies in the future
+		text = "-" + text // a duration means that long ago
 	}
 	t, err := timeparse.TimeIn(text, time.Now(), zone)
 	if err != nil {
@@ -41,7 +43,7 @@ func (v *request) parseTime(text string) (time.Time, error) {
 	return t.In(zone), nil
 }
 
-// timeParam reads a time from the page's address, and shows how it was interpreted.
+// timeParam parses a time from the page's URL, and shows how it was interpreted.
 func (v *request) timeParam(name string) (time.Time, error) {
 	text := strings.TrimSpace(v.param(name))
 	t, err := v.parseTime(text)
@@ -59,8 +61,8 @@ func (v *request) timeParam(name string) (time.Time, error) {
 	return t, nil
 }
 
-// pinTime adds its UTC offset to a local time in the page's address, before a form shows it. The
-// time then keeps its meaning if somebody in another zone opens the address and submits the form.
+// pinTime adds the UTC offset to a local time in the page's URL, before a form shows it. The time
+// then keeps its meaning if somebody in another time zone opens the URL and submits the form.
 func (v *request) pinTime(name string) {
 	if t, err := v.parseTime(v.param(name)); err == nil && timeparse.HasNoZone(strings.TrimSpace(v.param(name))) {
 		address, q := *v.URL, v.URL.Query()

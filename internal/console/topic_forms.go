@@ -22,7 +22,7 @@ const (
 	minInSync     = config.MinInsyncReplicas
 )
 
-// retention says how long a topic keeps records.
+// retention describes how long a topic retains records.
 func retention(r ops.Resource, settings map[string]string) page.Hinted {
 	policy := settings[cleanupPolicy]
 	switch deletes, compacts := strings.Contains(policy, "delete"), strings.Contains(policy, "compact"); {
@@ -47,8 +47,8 @@ func retentionField(value, hint string) page.Field {
 	}
 }
 
-// typedRetention returns the retention time that the user has typed. It refuses a number without a
-// unit: whoever types 7 does not mean milliseconds.
+// typedRetention returns the retention time that the user has entered. It rejects a number without
+// a unit, because a user who types 7 does not mean milliseconds.
 func typedRetention(v *request) (string, error) {
 	text := strings.TrimSpace(v.input("retention"))
 	if text != "" && strings.Trim(text, "0123456789.") == "" {
@@ -166,7 +166,7 @@ func cloneTopic(v *request, t *metadata.Topic) (ops.Change, error) {
 	return createTopicFromForm(v, clone)
 }
 
-// topicForms are the actions in a topic's menu.
+// topicForms adds the actions in a topic's menu.
 func topicForms(v *request, t *metadata.Topic) {
 	v.addAction(page.Form{
 		Title: "Add partitions", Help: "Adding partitions changes which partition most keys map to. Partitions " +

@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// producerClientsTable shows which clients write to a topic, and which of them are refused.
+// producerClientsTable shows which clients produce to a topic, and how often their writes are
+// rejected.
 func producerClientsTable(v *request, t *metadata.Topic) {
 	var brokers []int32
 	for _, p := range t.Partitions {
@@ -38,7 +39,7 @@ func producerClientsTable(v *request, t *metadata.Topic) {
 	}
 	table := v.Table("Writers",
 		"Client, User, Host, Records per second, Rate, Last write, Refusals, Last refusal, Error, Throttled, Acks", rows)
-	table.Title = "Producer clients" // exports know the table as "writers"
+	table.Title = "Producer clients" // its key in exports is "writers"
 	table.AboveCharts, table.Empty = true, "No client has produced to this topic in the last week. This list is reset when "+
 		"the brokers restart."
 	if len(writers.Missing) > 0 {

@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// healthCell says the worst that is known of a topic, given the findings about it.
+// healthCell shows the worst known state of a topic, given the findings about it.
 func healthCell(v *request, t *clusterview.Topic, r health.Result, found []health.Finding) any {
 	state := replicationBadge(v, t)
 	switch worst, bad := health.MostSevere(found); {
@@ -27,7 +27,7 @@ func healthCell(v *request, t *clusterview.Topic, r health.Result, found []healt
 	case bad:
 		return badge(tones[worst.Severity], worst.ID)
 	case state.Tone != page.Good:
-	case !v.mayDescribeCluster(): // all that this user can learn; scripts know it by the other word
+	case !v.mayDescribeCluster(): // this user sees no findings; exports keep "healthy"
 		return page.DisplayValue{As: badge(page.Good, "in sync"), Export: state.Text}
 	case !r.TopicWasChecked(t.Name):
 		return page.DisplayValue{As: badge(page.Info, "not checked"), Export: "unknown"}
@@ -35,12 +35,12 @@ func healthCell(v *request, t *clusterview.Topic, r health.Result, found []healt
 	return state
 }
 
-// replicationBadge is what the metadata alone says of a topic.
+// replicationBadge returns a topic's health according to the metadata alone.
 func replicationBadge(v *request, t *clusterview.Topic) page.Badge {
 	switch h := t.Health; {
 	case h.Leaderless > 0:
 		return badge(page.Bad, "leaderless")
-	case v.view.Controller < 0 || !t.DiskSize.Known(): // the metadata does not tell yet
+	case v.view.Controller < 0 || !t.DiskSize.Known(): // the metadata may be out of date
 		return badge(page.Warn, "unknown")
 	case h.UnderMinISR > 0:
 		return badge(page.Bad, "under min ISR")
@@ -178,8 +178,8 @@ func topicPage(v *request, topic *metadata.Topic) error {
 	return nil
 }
 
-// setUnhealthyTopicHeadline sets the lead sentence of an unhealthy topic's page. The sentence names only
-// brokers that have replicas of the topic.
+// setUnhealthyTopicHeadline sets the headline of a topic's page if the topic is unhealthy. The
+// headline names only brokers that have replicas of the topic.
 func setUnhealthyTopicHeadline(v *request, t *clusterview.Topic) {
 	state := replicationBadge(v, t)
 	if state.Tone != page.Bad && state.Tone != page.Warn {
@@ -283,7 +283,7 @@ func producersPage(v *request, t *metadata.Topic) error {
 	return nil
 }
 
-// producersOf returns the producers of the partitions whose leaders answer.
+// producersOf returns the producers of the partitions whose leaders respond.
 func producersOf(v *request, set kadm.TopicsSet) []kadm.DescribedProducer {
 	ctx, cancel := v.shortContext()
 	defer cancel()

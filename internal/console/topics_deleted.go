@@ -18,7 +18,7 @@ func topicsTabs(v *request, tab string) {
 	}
 }
 
-// deletedTopicsPage lists the deleted topics, or shows the one with the id in the address.
+// deletedTopicsPage lists the deleted topics, or shows the one whose id is in the URL.
 func deletedTopicsPage(v *request) error {
 	topicsTabs(v, "Deleted")
 	v.Command = "kctl topic list --deleted"

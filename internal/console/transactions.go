@@ -51,7 +51,7 @@ func transactionsPage(v *request) error {
 	}
 	v.Table("Open transactions", "Transactional ID, State, Producer, Partitions, Age, Timeout", open)
 	blocked := v.Table("Waiting partitions", "Topic, Partition, Last stable, Records held back", held)
-	// Exports know the table as "waiting_partitions".
+	// The table's key in exports is "waiting_partitions".
 	blocked.Title, blocked.Empty = "Partitions with open transactions", empty
 	v.Table("Hanging transactions", "Topic, Partition, Producer, Start offset, Last write, Outcome",
 		hangingRows(v, waiting)).
@@ -70,7 +70,7 @@ type blockedPartition struct {
 
 // hangingRows lists the transactions that are open in a partition although no coordinator will end
 // them. This broker's metadata may be behind, so a transaction counts only if it began below the
-// high watermark that the read model had already reported.
+// high watermark that the cluster view had already reported.
 func hangingRows(v *request, waiting []blockedPartition) (rows [][]any) {
 	slices.SortFunc(waiting, func(a, b blockedPartition) int {
 		return cmp.Compare(b.HighWatermark-b.Stable, a.HighWatermark-a.Stable)

@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// expectResult sends a form once, and expects texts on the page that follows.
+// expectResult submits a form once, and checks the status and the texts of the page that follows.
 func (u user) expectResult(want int, path, form string, texts ...string) string {
 	u.t.Helper()
 	status, body := u.send(path, u.signed(form))
@@ -32,7 +32,7 @@ func (u user) expectResult(want int, path, form string, texts ...string) string 
 	return body
 }
 
-// awaitMatch waits until a page matches all patterns at once.
+// awaitMatch waits until one response of a page matches all patterns.
 func (u user) awaitMatch(path string, patterns ...string) (body string) {
 	u.t.Helper()
 	retry(u.t, func() error {
@@ -47,7 +47,7 @@ func (u user) awaitMatch(path string, patterns ...string) (body string) {
 	return body
 }
 
-// The console refuses a retention without a unit, and no link can write its answers.
+// The console rejects a retention without a unit, and a forged link cannot set a success message.
 func TestSettingsAreShownAndChangedInReadableUnits(t *testing.T) {
 	b := karsttest.Start(t, settings(on, loopback)...)
 	u, admin := newUser(t, b), kadm.NewClient(connect(t, b.Bootstrap()))

@@ -8,24 +8,25 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A group without members may be a service that has died, a job between two runs, or a finished
-// experiment. Its kctlmsg.Activity tells them apart. That has no record of its own, but is a tagged
-// field of records that are written anyway: the first offset of each commit, the record of a
-// classic group that has become empty, and the assignment epoch of the other types. The last one in
-// the log counts.
+// A group without members may be a failed service, a periodic job between two runs, or a finished
+// experiment. The group's kctlmsg.Activity distinguishes these cases. The activity has no record of
+// its own. It is a tagged field of records that are written anyway: the first offset of each
+// commit, the metadata record of a classic group that has become empty, and the assignment epoch
+// record of the other group types. The last value in the log wins.
 
-// TagActivity is the tag of that field. Kafka skips it.
+// TagActivity is the number of the tagged field that holds the activity. Kafka skips this field.
 const TagActivity = 102
 
-// A run of a periodic job lasts less than longestJob, and less than maxRunToIdleRatio of its pauses.
+// One run of a periodic job is shorter than longestJob, and shorter than maxRunToIdleRatio times
+// the job's idle period.
 const longestJob, maxRunToIdleRatio = 12 * time.Hour, 4
 
 // activityTracker keeps an Activity up to date.
 type activityTracker struct {
 	kctlmsg.Activity
-	hasMembers bool  // the group had members at the last look
+	hasMembers bool  // the group had members at the last observe
 	joinedMs   int64 // when it last got its first member
-	lastIdleMs int64 // the length of the last pause
+	lastIdleMs int64 // the length of the last idle period
 }
 
 // observe notes whether the group has members.
@@ -49,7 +50,8 @@ func (a *activityTracker) commit(nowMs int64) {
 	a.Joined = false
 }
 
-// noteProgress notes a commit that changes an offset. It has not ended a wait that is older than the last one.
+// noteProgress records a commit that changes an offset. The commit delay that it ends is at most
+// the time since the previous such commit.
 func (a *activityTracker) noteProgress(nowMs int64) {
 	a.Habit.WaitMs = max(a.Habit.WaitMs, min(a.Habit.OpenMs, nowMs-a.MovedMs))
 	a.MovedMs = nowMs
@@ -62,8 +64,9 @@ func (a *activityTracker) extend(nowMs int64) {
 	}
 }
 
-// resume ends a pause, and takes its length off the time that the consumers have run. So a service
-// is still a service after a deployment, while the short runs of a job never add up.
+// resume ends an idle period, and subtracts its length from the time that the consumers have run.
+// As a result, a service still counts as a service after a deployment, while the short runs of a
+// periodic job never add up.
 func (a *activityTracker) resume(nowMs int64) {
 	if idle := nowMs - a.LastMs; a.LastMs != 0 && idle > 0 {
 		a.OnceLong = a.RanLong()
@@ -77,13 +80,15 @@ func (a *activityTracker) resume(nowMs int64) {
 	a.FirstMs, a.BackMs, a.LastMs = cmp.Or(a.FirstMs, nowMs), nowMs, nowMs
 }
 
-// noteSessionTimeout notes that a member has vanished without leaving. If the group had been at work for a
-// minute, that is no end of an experiment, however young it is.
+// noteSessionTimeout records that a member disappeared without leaving the group. If the group had
+// been making progress for a minute, this counts as a failure and not as the end of an experiment,
+// however new the group is.
 func (a *activityTracker) noteSessionTimeout() {
 	a.OnceLong = a.OnceLong || a.MovedMs-a.BackMs >= time.Minute.Milliseconds()
 }
 
-// toStore returns the Activity for a record, or nothing while it is a single moment.
+// toStore returns the Activity to store in a record, or the zero value while it covers only a
+// single instant.
 func (a *activityTracker) toStore() kctlmsg.Activity {
 	if a.FirstMs == a.LastMs && a.DismissedMs == 0 {
 		return kctlmsg.Activity{}
@@ -91,7 +96,7 @@ func (a *activityTracker) toStore() kctlmsg.Activity {
 	return a.Activity
 }
 
-// replay takes the Activity from a committed record.
+// replay updates the Activity from a committed record.
 func (a *activityTracker) replay(r Record) {
 	var stored kctlmsg.Activity
 	switch r := r.(type) {
@@ -115,14 +120,16 @@ func (a *activityTracker) replay(r Record) {
 	}
 }
 
-// updateActivity brings the Activity up to date. It runs before and after whatever can change the members.
+// updateActivity brings the Activity up to date. It runs before and after every operation that can
+// change the members.
 func (g *Group) updateActivity(now Now) { g.activity.observe(now.Wall, g.MemberCount() > 0) }
 
-// Activity says how the group's consumers have come and gone.
+// Activity returns a summary of when the group's consumers have been running.
 func (g *Group) Activity() kctlmsg.Activity { return g.activity.Activity }
 
-// SetTypicalCommitDelay replaces the group's habit, which is stored with its next record. Only a measurement of the
-// logs can show it.
+// SetTypicalCommitDelay replaces the group's typical commit delay, which is stored with the group's
+// next record. The group cannot compute it, because that requires measuring the lag in the
+// partitions' logs.
 func (g *Group) SetTypicalCommitDelay(h kctlmsg.TypicalCommitDelay) { g.activity.Habit = h }
 
 // changesOffset reports whether a commit changes the group's offset.
@@ -131,10 +138,12 @@ func (g *Group) changesOffset(o CommitOffset) bool {
 	return !ok || old.Offset != o.Offset
 }
 
-// LastUsedMs is when the group last had a member or a commit, also one of a tool or a mirror.
+// LastUsedMs returns when the group last had a member or a commit, including commits by a tool or a
+// mirror.
 func (g *Group) LastUsedMs() int64 { return max(g.activity.LastMs, g.committed.lastMs) }
 
-// EncodedActivity returns the field that a Membership stores with its assignment epoch, under TagActivity.
+// EncodedActivity returns the tagged field that a Membership stores with its assignment epoch,
+// under TagActivity.
 func (s *Step) EncodedActivity() codec.Writer {
 	g := s.runner.g
 	g.updateActivity(s.Now)
@@ -144,7 +153,7 @@ func (s *Step) EncodedActivity() codec.Writer {
 	return nil
 }
 
-// NoteSessionTimeout notes for the Activity that the session of a member has expired.
+// NoteSessionTimeout records in the group's Activity that a member's session has expired.
 func (s *Step) NoteSessionTimeout() { s.runner.g.activity.noteSessionTimeout() }
 
 const activitySize = 8*8 + 3
@@ -160,7 +169,7 @@ func appendActivity(w codec.Writer, a kctlmsg.Activity) codec.Writer {
 		flags |= flagOnceLong
 	}
 	w = w.Int64(a.FirstMs).Int64(a.LastMs).Int64(a.RanMs).Int64(a.PauseMs).Int64(a.DismissedMs).Int8(flags)
-	// A field that 0.6.0 stored ends here.
+	// The field ends here in records written by release 0.6.0.
 	return w.Int8(a.Returns).Int64(a.BackMs).Int64(a.MovedMs).Int64(a.Habit.WaitMs).Int8(a.Habit.Rounds)
 }
 
@@ -178,8 +187,8 @@ func decodeActivity(data []byte) kctlmsg.Activity {
 	return a
 }
 
-// activityOfAssignment reads the record of an assignment epoch. Without an Activity, its time shows
-// a moment at which the group had a member.
+// activityOfAssignment reads the Activity from an assignment epoch record. If the record has none,
+// its timestamp shows one instant at which the group had a member.
 func activityOfAssignment(value []byte) (a kctlmsg.Activity) {
 	const tagTime = 0
 	v := codec.ReadValue(value)

@@ -12,7 +12,7 @@ import (
 func TestActivityDistinguishesServicesFromPeriodicJobs(t *testing.T) {
 	const m, h = time.Minute, time.Hour
 	for name, c := range map[string]struct {
-		spans     []time.Duration // with and without members, in turn
+		spans     []time.Duration // alternately with and without members
 		ran, idle time.Duration
 	}{
 		"a service":                  {[]time.Duration{h}, h, 0},
@@ -59,7 +59,7 @@ func TestActivityEncodingExtendsTheOlderFormat(t *testing.T) {
 func TestCommitStoresTheCommitDelayThatItEnds(t *testing.T) {
 	for open, want := range map[int64]int64{0: 1000, 50_000: 50_000, 600_000: 60_000} { // commits are a minute apart
 		g := newCompactedGroup(t)
-		g.Decide(g.now, 1, nonMemberCommit(CommitOffset{})) // the first moment is not stored
+		g.Decide(g.now, 1, nonMemberCommit(CommitOffset{})) // the first instant is not stored
 		g.do(nonMemberCommit(CommitOffset{Offset: 5}))
 		g.SetTypicalCommitDelay(kctlmsg.TypicalCommitDelay{WaitMs: 1000, OpenMs: open})
 		g.do(nonMemberCommit(CommitOffset{Offset: 6}))
@@ -81,7 +81,7 @@ func newCompactedGroup(t *testing.T) *compactedGroup {
 	return &compactedGroup{New("g", new(DefaultConfig())), t, Now{Wall: 1}, map[string][]byte{}}
 }
 
-// do decides on a request a minute later, and then loads the group anew.
+// do handles a request a minute later, and then reloads the group.
 func (g *compactedGroup) do(r Request) {
 	g.now.Wall += 60_000
 	g.store(g.Decide(g.now, 1, r))
@@ -117,7 +117,7 @@ func TestOnlyConsumerCommitsCountAsActivity(t *testing.T) {
 		nonMemberCommit(CommitOffset{}): true, nonMemberCommit(CommitOffset{Mirrored: true}): false, reset: false,
 	} {
 		g := newCompactedGroup(t)
-		g.Decide(g.now, 1, r) // the first moment is not stored
+		g.Decide(g.now, 1, r) // the first instant is not stored
 		for range 11 {
 			g.do(r)
 		}

@@ -103,7 +103,7 @@ func (g *Group) updateDeadline() {
 	}
 }
 
-// pendingTickets lists the tickets of all calls that have not been answered.
+// pendingTickets lists the tickets of all calls that are waiting for a reply.
 func (g *Group) pendingTickets() []Ticket {
 	var ts []Ticket
 	for _, m := range g.classic.members {

@@ -7,8 +7,9 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// OffsetsIn returns the committed offsets that have a topic's id, and the producers whose
-// open transactions have further offsets in the topic. writing says that more are not committed yet.
+// OffsetsIn returns the committed offsets that have the given topic id, and the producers whose
+// open transactions have further offsets in the topic. writing reports whether a write of more
+// offsets is still in flight.
 func (g *Group) OffsetsIn(name string, id uuid.UUID) (offsets []CommittedOffset, producers []int64, writing bool) {
 	for _, tp := range g.AppendCommitted(nil, name) {
 		if o, _ := g.Offset(name, tp.Partition); o.TopicID == id {
@@ -41,9 +42,9 @@ func (g *Group) OffsetsStoredByName(t *metadata.Topic) (offsets []CommittedOffse
 	return offsets
 }
 
-// RestoreOffsets stores the offsets that a group had in a deleted topic, for the topic that restores
-// it. No client sends it. The group may have members, because none can have read that topic yet. The
-// answer is nil.
+// RestoreOffsets is an internal request that stores the offsets that a group had in a deleted
+// topic, for the topic that restores it. The group may have members, because none of them can have
+// read the new topic yet. The response is nil.
 type RestoreOffsets struct{ Offsets []CommittedOffset }
 
 func (*RestoreOffsets) isRequest() {}

@@ -9,14 +9,15 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// testDriver drives one group as internal/group/coordinator does, with a log in memory. Records go through their bytes on the way.
+// testDriver drives one group as internal/group/coordinator does, with an in-memory log. Records are encoded
+// and decoded on their way through the log.
 type testDriver struct {
 	t    *testing.T
 	conf Config
 	g    *Group
 	now  Now
 
-	hold    bool // writes stay uncommitted until land
+	hold    bool // writes stay uncommitted until commitOldest
 	log     []Record
 	open    []openWrite
 	tickets Ticket
@@ -103,7 +104,7 @@ func roundTrip(t *testing.T, r Record) Record {
 	return back
 }
 
-// advance lets time go by, from deadline to deadline.
+// advance moves the clock forward, and stops at each deadline on the way.
 func (s *testDriver) advance(d time.Duration) {
 	end := s.now.Mono + d
 	for range 10_000 {

@@ -2,14 +2,14 @@ package group
 
 import "slices"
 
-// DropOffsets removes offsets that a mirror's source has removed, and the group together with its
-// last offset. No client sends it. The sender decides on what it has seen a moment before, so an
-// offset stays if it has changed since or is about to, and a group with members refuses the
-// request. The answer is a *DeleteResponse.
+// DropOffsets is an internal request that removes offsets which a mirror's source has removed. The
+// group is deleted together with its last offset. The sender's view may be slightly out of date, so
+// an offset is kept if it has changed since or is about to change, and a group with members rejects
+// the request. The response is a *DeleteResponse.
 type DropOffsets struct {
 	Offsets []CommittedOffset
-	// Deleted says that the offsets are those of a deleted topic. The group may then have members, and
-	// it stays.
+	// Deleted indicates that the offsets belong to a deleted topic. The group may then have
+	// members, and is not deleted.
 	Deleted bool
 }
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// The errors with which a group refuses a request. The comments name Kafka's error codes.
+// The errors with which a group rejects a request. The comments name Kafka's error codes.
 var (
 	ErrInvalidGroupID         = errors.New("group id is empty or too long")                                       // INVALID_GROUP_ID
 	ErrTooLong                = errors.New("a name in the request is too long to be stored")                      // INVALID_REQUEST
@@ -23,7 +23,7 @@ var (
 	ErrSubscribed             = errors.New("group is subscribed to the topic whose offsets are to be deleted")    // GROUP_SUBSCRIBED_TO_TOPIC
 )
 
-// Refusals in consumer, share and streams groups.
+// The errors that are specific to consumer, share and streams groups.
 var (
 	ErrInvalidRequest      = errors.New("invalid request")                                               // INVALID_REQUEST
 	ErrFencedEpoch         = errors.New("member epoch is fenced; release all partitions and rejoin")     // FENCED_MEMBER_EPOCH
@@ -40,7 +40,8 @@ type NotFoundError string
 func (e NotFoundError) Error() string { return string(e) }
 func (e NotFoundError) Unwrap() error { return ErrNotFound }
 
-// MemberIDRequiredError tells a new member the id to join with (KIP-394, MEMBER_ID_REQUIRED).
+// MemberIDRequiredError gives a new member the id with which it must rejoin (KIP-394,
+// MEMBER_ID_REQUIRED).
 type MemberIDRequiredError struct {
 	MemberID string
 }

@@ -5,14 +5,15 @@ import (
 	"time"
 )
 
-// RetentionPolicy says how old offsets may get. Its times are in milliseconds since 1970.
+// RetentionPolicy determines which offsets expire. Its times are in milliseconds since 1970.
 type RetentionPolicy struct {
-	// CutoffMs is the time since which the cluster has run for offsets.retention.minutes.
+	// CutoffMs is the time since which the cluster has run for offsets.retention.minutes. Offsets
+	// that were last used before it expire.
 	CutoffMs int64
-	// CutoffFor gives that time for an offset with a retention of its own.
+	// CutoffFor returns the cutoff for an offset that has its own retention period.
 	CutoffFor func(time.Duration) time.Time
-	// RestoredMs is when offsets were last restored from a backup. No retention counts from earlier,
-	// because no group could commit while its cluster was gone.
+	// RestoredMs is when offsets were last restored from a backup. No retention period starts
+	// earlier, because no group could commit while its cluster was gone.
 	RestoredMs int64
 	// KeepLongLived exempts the offsets of long-lived groups from expiration.
 	KeepLongLived bool
@@ -21,16 +22,17 @@ type RetentionPolicy struct {
 	OutOfLog func(CommittedOffset) bool
 }
 
-// Expire removes expired offsets, and the group together with its last offset. The expiry time depends on the group
-// (KIP-211):
-//   - a group that had members: offsets.retention.minutes after the last of them left. While it is rebalancing nothing
-//     expires; while it is Stable, the offsets of topics that no consumer of it subscribes to, counted from the commit;
-//   - a group that never had members: counted from the commit;
-//   - an offset with a retention of its own: at its time, under the same conditions.
+// Expire removes expired offsets, and deletes the group together with its last offset. When an
+// offset expires depends on the group (KIP-211):
+//   - In a group that had members, offsets expire offsets.retention.minutes after the last member
+//     left. Nothing expires during a rebalance. In a Stable group, only the offsets of topics that
+//     no member subscribes to expire, counted from their commit.
+//   - In a group that never had members, the retention period starts at the commit.
+//   - An offset with its own retention period expires at its own time, under the same conditions.
 //
-// Offsets with a write in flight or a pending transactional commit do not expire, nor do those that
-// a long-lived group keeps. If the decision has a write, t gets an *ExpireResponse once that is
-// committed.
+// Offsets with a write in flight or a pending transactional commit do not expire, and neither do
+// the exempt offsets of a long-lived group. If the decision has a write, t gets an *ExpireResponse
+// once the write is committed.
 func (g *Group) Expire(now Now, t Ticket, policy RetentionPolicy) Decision {
 	s := &step{now: now}
 	if !g.exists() || g.writes.deleting != 0 || g.runner.typ == Share {
@@ -64,8 +66,8 @@ func (g *Group) removeOffsets(s *step, f *pendingWrite) {
 	}
 }
 
-// ExpiryMarginMs returns by how many milliseconds an offset is newer than the oldest that may stay. It returns
-// false while the offset cannot expire.
+// ExpiryMarginMs returns by how many milliseconds an offset is newer than the retention cutoff. It
+// returns false while the offset cannot expire.
 func (g *Group) ExpiryMarginMs(o *CommittedOffset, policy RetentionPolicy) (int64, bool) {
 	since, ok := g.unusedSince(o)
 	if !ok || g.Unstable(o.Topic, o.Partition) || g.Subscribed(o.Topic) {

@@ -1,53 +1,57 @@
-// Package group is the coordinator's side of a consumer group as a state machine: who is in it,
-// which generation it is in, who may commit offsets and which offsets are committed. It also knows
+// Package group implements the coordinator's side of a consumer group as a state machine. It tracks
+// the members, the generation, who may commit offsets, and the committed offsets. It also defines
 // the record formats of __consumer_offsets.
 //
-// Durable state changes in one way only: decide -> write -> apply. Decide answers and says what
-// must be written; the driver (package coordinator) writes it to the group's partition of
-// __consumer_offsets; Apply takes what is committed there. So loading a group after a failover is
-// Apply over the log, followed by Resume. Transient state (the joins of a running rebalance,
-// sessions, parked calls) changes in Decide and Tick at once and is lost with the coordinator, as
-// in Kafka: members find out by their next call and join again.
+// Durable state changes in only one way: decide, write, apply. Decide handles a request, and
+// returns the responses and the records to write. The driver (package coordinator) appends the
+// records to the group's partition of __consumer_offsets, and passes them to Apply once they are
+// committed. Loading a group after a failover is therefore Apply over the log, followed by Resume.
+// Transient state (the joins of a running rebalance, sessions and parked calls) changes immediately
+// in Decide and Tick. As in Kafka, it is lost with the coordinator: members notice at their next
+// request and rejoin.
 //
-// The package is pure: no clock, no I/O, no goroutines. The driver calls one Group from one
-// goroutine (or under one lock), hands in both clocks with each call and asks NextDeadline after
-// it.
+// The package is pure: it has no clock, no I/O and no goroutines. The driver calls a Group from one
+// goroutine (or under one lock), passes both clocks to each call, and checks NextDeadline
+// afterwards.
 //
-// Consumer, share and streams groups replace the classic protocol with a Membership and keep the
-// rest.
+// Consumer, share and streams groups replace the classic protocol with a Membership, and share the
+// rest of this package.
 //
-// Offsets committed inside of transactions: see TxnCommit, ApplyTxn and EndTxn.
+// For offsets that are committed in transactions, see TxnCommit, ApplyTxn and EndTxn.
 //
 // # The classic protocol
 //
-// The states are Kafka's:
+// The states are the same as in Kafka:
 //
-//   - Empty: a join starts a rebalance, and anybody may commit offsets. They expire after their
-//     retention, counted from the last member's leaving or from the commit, whichever is later.
+//   - Empty: a join starts a rebalance, and any client may commit offsets. They expire after the
+//     retention period, counted from when the last member left or from the commit, whichever is
+//     later.
 //   - PreparingRebalance: joins wait for the other members. Syncs and heartbeats get
-//     REBALANCE_IN_PROGRESS. Members of the running generation may still commit.
+//     REBALANCE_IN_PROGRESS. Members of the current generation may still commit.
 //   - CompletingRebalance: syncs wait until the leader's assignments are committed, and offset
-//     commits get REBALANCE_IN_PROGRESS. An unchanged join gets the same response again. Any other
-//     join, a member that leaves, and a sync that does not come or cannot be written start a
-//     rebalance.
-//   - Stable: a join from the leader, a changed join, and a member that comes, leaves or expires
-//     start a rebalance. Only the offsets of topics that nobody subscribes to expire.
+//     commits get REBALANCE_IN_PROGRESS. An unchanged join gets the same response again. A new
+//     rebalance starts on any other join, when a member leaves, and when a sync does not arrive or
+//     cannot be written.
+//   - Stable: a rebalance starts on a join from the leader, on a changed join, and when a member
+//     joins, leaves or times out. Only the offsets of topics that no member subscribes to expire.
 //   - Dead: the group does not exist, or its tombstone is being written.
 //
-// A rebalance of an Empty group waits for group.initial.rebalance.delay.ms, and again while new
-// members arrive, up to the rebalance timeout. Any other rebalance waits until all members have
-// rejoined and no reserved member id (KIP-394) is outstanding. Members that have not rejoined after
-// the longest rebalance timeout are removed, but a static member (KIP-345) stays until its session
-// is over. A static member that returns without its id gets a new one, and the old id is fenced.
-// That causes no rebalance if the group is Stable and the protocol and the topics stay.
+// A rebalance of an Empty group waits for group.initial.rebalance.delay.ms, and repeats that delay
+// while new members arrive, up to the rebalance timeout. Any other rebalance waits until all
+// members have rejoined and no reserved member id (KIP-394) is outstanding. Members that have not
+// rejoined after the longest rebalance timeout are removed, but a static member (KIP-345) stays
+// until its session expires. A static member that returns without its member id gets a new one, and
+// the old id is fenced. That causes no rebalance if the group is Stable and the protocol and the
+// topics are unchanged.
 //
 // A session expires session.timeout.ms after the last heartbeat, commit, sync or JoinGroup
 // response, on the monotonic clock. It is suspended while the member waits for a response, and
 // restarts after a failover.
 //
-// The group's record is written with the leader's assignments, when a static member is replaced in
-// a Stable group, and when the group becomes Empty. A new coordinator continues with the last
-// generation that was written; members of a newer one get ILLEGAL_GENERATION and join again.
+// The group's metadata record is written with the leader's assignments, when a static member is
+// replaced in a Stable group, and when the group becomes Empty. A new coordinator continues with
+// the last generation that was written. Members of a newer generation get ILLEGAL_GENERATION and
+// rejoin.
 package group
 
 import (
@@ -82,41 +86,44 @@ func DefaultConfig() Config {
 	}
 }
 
-// Ticket identifies a call that must be answered exactly once, immediately or later. The
-// coordinator chooses it. It is not zero, and is unique among the unanswered calls.
+// Ticket identifies a call that must get exactly one reply, immediately or later. The coordinator
+// chooses it. It is not zero, and is unique among the pending calls.
 type Ticket uint64
 
-// WriteID identifies the records of one decision until they are committed or refused. Zero means that
-// there is no write.
+// WriteID identifies the records of one decision until they are committed or rejected. Zero means
+// that there is no write.
 type WriteID uint64
 
 // Decision is what the coordinator must do after a call to a Group.
 type Decision struct {
-	Replies []Reply  // send now. Calls of other members that were parked may be among them
-	Write   WriteID  // not zero: append Records, then call WriteCommitted or Refused with it, exactly once
+	Replies []Reply  // to send now; may include replies to other members' parked calls
+	Write   WriteID  // if not zero: append Records, then call WriteCommitted or WriteRejected, exactly once
 	Records []Record // append as one batch, before the records of any later decision of this group
 	// Producer is set when Records belong to a transaction. The batch then carries that producer's
 	// id. Once the batch is committed, the coordinator passes each record to ApplyTxn instead of
 	// Apply. It calls EndTxn when the transaction's marker is committed.
 	Producer *Producer
-	Job      *Job   // not nil: call its Run outside the lock, then FinishJob
+	Job      *Job   // if not nil: call its Run outside the lock, then FinishJob
 	Caller   Ticket // for a Membership's write: the call that caused it; others also wait
 }
 
-// Reply is the answer to one call: Answer, or Err when the call as a whole is refused.
+// Reply is the result of one call: a Response, or Err if the call as a whole is rejected.
 type Reply struct {
 	Ticket   Ticket
 	Response Response
 	Err      error
 }
 
-// Group is one group id: its committed offsets and its members under the classic protocol (KIP-62, KIP-345, KIP-394).
+// Group is the state of one group id: its committed offsets and its members under the classic
+// protocol (KIP-62, KIP-345, KIP-394).
 //
-// Invariants, checked by the simulation after every step:
-//  1. a commit is taken only from a member of the current generation, or from nobody's while the group has no members.
-//  2. members hold answers of one generation only, and that never goes back while the group exists.
-//  3. Offset and Offsets show what Apply was given, never what is in flight.
-//  4. a member has at most one parked call; every ticket is answered once.
+// Invariants, which the simulation checks after every step:
+//  1. A commit is accepted only from a member of the current generation, or from a non-member while
+//     the group has no members.
+//  2. Members hold responses of only one generation, and the generation never decreases while the
+//     group exists.
+//  3. Offset and Offsets return what was passed to Apply, never what is in flight.
+//  4. A member has at most one parked call, and every ticket gets exactly one reply.
 type Group struct {
 	id             string
 	conf           *Config
@@ -126,8 +133,8 @@ type Group struct {
 	writes         writesInFlight    // decided but not yet applied
 	txnOffsets     pendingTxnOffsets // offsets of open transactions
 	runner         membershipRunner  // the members, if the group is not classic
-	activity       activityTracker   // up to date
-	loggedActivity activityTracker   // according to the committed records
+	activity       activityTracker   // the current activity
+	loggedActivity activityTracker   // the activity according to the committed records
 	tracked        trackedTopics
 	reset          resetState
 }
@@ -135,7 +142,7 @@ type Group struct {
 // storedMembership is the group's membership according to the committed records.
 type storedMembership struct {
 	exists  bool
-	typ     Type      // of the newest record that is no tombstone
+	typ     Type      // of the newest record that is not a tombstone
 	meta    *Metadata // nil unless it exists
 	records compactRecords
 }
@@ -155,7 +162,8 @@ func (s *storedMembership) apply(r Record) {
 	}
 }
 
-// New returns a group that does not exist yet: calls are answered as for an unknown group until one creates it.
+// New returns a group that does not exist yet. It responds like an unknown group until a request
+// creates it.
 func New(id string, c *Config) *Group {
 	g := &Group{id: id, conf: c, classic: newClassic()}
 	g.runner.g = g
@@ -211,7 +219,7 @@ func (g *Group) resumeClassic(now Now, m *Metadata) {
 	g.updateDeadline()
 }
 
-// Decide handles a request. The Decision holds the records to write and the answer, unless the
+// Decide handles a request. The Decision holds the records to write and the response, unless the
 // request has to wait.
 func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
 	g.updateActivity(now)
@@ -259,8 +267,8 @@ func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
 	return s.out
 }
 
-// WriteCommitted answers the calls that waited for write w. The coordinator calls it after Apply of
-// every record of w.
+// WriteCommitted responds to the calls that waited for write w. The coordinator calls it after
+// passing every record of w to Apply.
 func (g *Group) WriteCommitted(now Now, w WriteID) Decision {
 	s := &step{now: now}
 	if f := g.endWrite(w); f != nil {
@@ -270,9 +278,9 @@ func (g *Group) WriteCommitted(now Now, w WriteID) Decision {
 	return s.out
 }
 
-// WriteRejected says that the log did not take the records of w: the calls that waited for them fail with
-// err. Later writes that build on w fail too: the coordinator must drop those for which WriteInFlight has
-// become false.
+// WriteRejected notifies the group that the log did not accept the records of w. The calls that
+// waited for them fail with err. Later writes that build on w fail too: the coordinator must drop
+// those for which WriteInFlight has become false.
 func (g *Group) WriteRejected(now Now, w WriteID, err error) Decision {
 	s := &step{now: now}
 	if f := g.endWrite(w); f != nil {
@@ -285,8 +293,9 @@ func (g *Group) WriteRejected(now Now, w WriteID, err error) Decision {
 	return s.out
 }
 
-// WriteTimedOut says that the records of w are in the log but were not committed in time (offsets.commit.timeout.ms). The calls
-// that waited fail with err. Apply and WriteCommitted follow if the records are committed after all.
+// WriteTimedOut notifies the group that the records of w are in the log, but were not committed
+// within offsets.commit.timeout.ms. The calls that waited fail with err. Apply and WriteCommitted
+// follow if the records are committed later.
 func (g *Group) WriteTimedOut(now Now, w WriteID, err error) Decision {
 	s := &step{now: now}
 	if f := g.writes.open[w]; f != nil {

@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// largeGroup is a group with many members, driven by hand.
+// largeGroup is a group with many members, which the test drives directly.
 type largeGroup struct {
 	*testDriver
 	ids       []string
 	joins     map[Ticket]int  // -> member
-	responses []*JoinResponse // latest of each member
+	responses []*JoinResponse // the latest response of each member
 	leader    int
-	rounds    map[int32]int // generation -> answers
+	rounds    map[int32]int // generation -> number of responses
 }
 
 func newLargeGroup(t *testing.T, n int) *largeGroup {
@@ -40,7 +40,7 @@ func newLargeGroup(t *testing.T, n int) *largeGroup {
 	return c
 }
 
-// join makes member i call, twice if it has no id.
+// join sends member i's JoinGroup request, twice if the member has no id yet.
 func (c *largeGroup) join(i int) {
 	for range 2 {
 		had := c.ids[i] != ""
@@ -70,7 +70,8 @@ func (c *largeGroup) sync() {
 	}
 }
 
-// A thousand members that start within seconds are one rebalance, not a thousand; another when half of them leave.
+// A thousand members that start within seconds cause one rebalance, not a thousand. One more
+// follows when half of them leave.
 func TestManyMembersJoinInOneRebalance(t *testing.T) {
 	const n = 1000
 	c := newLargeGroup(t, n)
@@ -78,7 +79,7 @@ func TestManyMembersJoinInOneRebalance(t *testing.T) {
 		c.join(i)
 		c.advance(5 * time.Millisecond)
 	}
-	c.advance(4 * time.Second) // three delays, for somebody came in the second
+	c.advance(4 * time.Second) // three delays, because a member joined during the second
 	if c.rounds[1] != n {
 		t.Fatalf("members by generation: %v", c.rounds)
 	}
@@ -195,7 +196,7 @@ func TestNamesTooLongToStoreAreRejected(t *testing.T) {
 		{"no group, heartbeat", "", &Heartbeat{}, ErrInvalidGroupID},
 		{"no group, leave", "", &Leave{}, ErrInvalidGroupID},
 		{"no group, delete offsets", "", &DeleteOffsets{}, ErrInvalidGroupID},
-		{"no group, commit", "", &Commit{Generation: -1, Retention: -1}, nil}, // Kafka keeps those for old clients
+		{"no group, commit", "", &Commit{Generation: -1, Retention: -1}, nil}, // Kafka accepts this from old clients
 		{"client", "g", join(func(r *Join) { r.ClientID = long[:maxString] }), ErrTooLong},
 		{"instance", "g", join(func(r *Join) { r.InstanceID = long }), ErrTooLong},
 		{"protocol", "g", join(func(r *Join) { r.Protocols[0].Name = long }), ErrTooLong},
@@ -268,7 +269,7 @@ func stableGroup(n int) (*Group, Now) {
 	return g, now
 }
 
-// runRebalance lets everybody join again and sync.
+// runRebalance makes all members rejoin and sync.
 func runRebalance(g *Group, now Now, n int, generation int32) {
 	for i := range n {
 		g.Decide(now, Ticket(i+1), &Join{

@@ -17,8 +17,8 @@ func (g *Group) heartbeat(s *step, r *Heartbeat) error {
 	return nil
 }
 
-// leave handles a LeaveGroup request. It is answered at once: after a failover, the members that
-// left time out on the new coordinator.
+// leave handles a LeaveGroup request. It responds immediately, without waiting for a write: after a
+// failover, the members that left time out on the new coordinator.
 func (g *Group) leave(s *step, r *Leave) error {
 	if err := g.checkID(); err != nil {
 		return err

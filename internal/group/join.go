@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// checkJoin refuses a JoinGroup that no group would accept.
+// checkJoin rejects a JoinGroup that no group would accept.
 func (g *Group) checkJoin(r *Join) error {
 	if err := g.checkID(); err != nil {
 		return err
@@ -42,7 +42,7 @@ func (g *Group) join(s *step, r *Join) error {
 	return g.rejoin(s, r)
 }
 
-// checkID refuses group ids that are invalid in a member's request.
+// checkID rejects group ids that are invalid in a member's request.
 func (g *Group) checkID() error {
 	if g.id == "" || len(g.id) > maxString {
 		return ErrInvalidGroupID
@@ -244,9 +244,10 @@ func (g *Group) staticRejoinCause(same bool) Cause {
 	return CauseMemberChanged
 }
 
-// isRevoking reports whether a cooperative member joined with partitions that it was not assigned.
-// Those partitions have no owner until the member revokes them and rejoins (KIP-429). A member that
-// restarts before then has forgotten them, so the coordinator must start the second rebalance.
+// isRevoking reports whether a cooperative member joined with partitions that it was then not
+// assigned. Those partitions have no owner until the member revokes them and rejoins (KIP-429). A
+// member that restarts before then no longer knows about them, so the coordinator must start the
+// second rebalance.
 func (c *classic) isRevoking(m *member) bool {
 	if c.protocolType != consumerType {
 		return false

@@ -9,25 +9,27 @@ import (
 	"time"
 )
 
-// A consumer reads its committed offsets whenever it gets partitions. So a running application can
-// be moved by removing all members and storing the offsets, in one batch: the members rejoin, and
-// begin there.
+// A live reset changes the offsets of a group while its consumers are running. A consumer fetches
+// its committed offsets whenever it is assigned partitions. So the reset removes all members and
+// stores the new offsets in one batch. The members rejoin, and start from the new offsets.
 //
-// Removing a member does not yet stop its old position from coming back. A client may commit it
-// without a member id, or with its new one after rejoining. So a reset offset takes no commit
-// until a member has fetched it, and then only a member's commit that does not lie below it. These
-// two stages are stored as the offset's Origin, and thus hold on a new coordinator.
+// Removing a member is not enough to keep its old position from coming back. A client may commit
+// that position without a member id, or with its new member id after rejoining. So a reset offset
+// is fenced in two stages. Until a member has fetched the offset, all commits are rejected. After
+// that, only a member's commit at or above the reset offset is accepted. The stage is stored as the
+// offset's Origin, so it also applies on a new coordinator.
 
 const (
-	// resetFenceTimeout ends both stages, for consumers that seek to positions of their own. It is the
-	// default of max.poll.interval.ms, within which work in flight has ended.
+	// resetFenceTimeout ends both stages, so that consumers that seek to their own positions can
+	// commit again. It equals the default of max.poll.interval.ms, within which processing in
+	// flight has finished.
 	resetFenceTimeout = 5 * time.Minute
-	// txnHoldDuration is how long after an attempt at a reset new transactions must wait to commit offsets.
-	// Otherwise a busy application would always have some pending.
+	// txnHoldDuration is how long new transactions must wait to commit offsets after an attempted
+	// reset. Otherwise a busy application would always have pending offsets, which block the reset.
 	txnHoldDuration = 2 * time.Second
-	// rejoinWait is how long the next assignment waits for the removed members, which is above the
-	// default heartbeat intervals. Otherwise the first one to return would get partitions that the
-	// others still read, and a late commit could decide where their next owner begins.
+	// rejoinWait is how long the next assignment waits for the removed members. It is longer than
+	// the default heartbeat intervals. Without it, the first member to rejoin would get partitions
+	// that the others still read, and a late commit could decide where their next owner starts.
 	rejoinWait = 6 * time.Second
 )
 
@@ -39,17 +41,18 @@ var (
 	ErrOffsetChanged        = errors.New("cannot reset the committed offset, because it has changed")
 )
 
-// LiveReset removes all members and commits offsets. The answer is a *CommitResponse. The caller
-// repeats it after ErrResetBlockedByTxn, so a reset that was given up does not happen later.
+// LiveReset is a request that removes all members and commits offsets. The response is a
+// *CommitResponse. The caller retries after ErrResetBlockedByTxn. The group does not queue the
+// request, so an abandoned reset never takes effect later.
 type LiveReset struct {
 	Offsets []CommitOffset
-	// Expected has the offsets that must still be the committed ones. It may be nil.
+	// Expected holds the offsets that must still be the committed ones. It may be nil.
 	Expected map[TopicPartition]int64
 	DryRun   bool
 }
 
-// MarkResetFetched says that a client is about to get offsets for which AwaitsFetch holds. The answer is
-// nil.
+// MarkResetFetched notifies the group that a client is about to receive offsets for which
+// AwaitsFetch is true. The response is nil.
 type MarkResetFetched struct {
 	ClientID   string
 	Partitions []TopicPartition
@@ -67,12 +70,12 @@ type Resettable interface {
 	ClassicSubscription(memberID string) []byte
 }
 
-// resetState is what a coordinator knows of live resets beyond the log.
+// resetState is the coordinator's in-memory state of live resets. It is not stored in the log.
 type resetState struct {
 	holdUntil  time.Duration // see txnHoldDuration
 	write      WriteID       // of the last reset
 	generation int32         // no member that it removed had a higher one
-	removed    int32         // their number
+	removed    int32         // the number of members that it removed
 	waitUntil  time.Duration // see rejoinWait
 	// clients has the client ids of the members that recent resets have removed, with the time.
 	clients map[string]time.Duration
@@ -114,7 +117,7 @@ func (g *Group) liveReset(s *step, r *LiveReset) error {
 		}
 		old, _ := g.Offset(o.Topic, o.Partition)
 		want, expected := r.Expected[TopicPartition{o.Topic, o.Partition}]
-		if expected && old.Offset != want && old.Offset != o.Offset { // the latter: a repeated request
+		if expected && old.Offset != want && old.Offset != o.Offset { // the latter indicates a retried request
 			return fmt.Errorf("%w from %d to %d in %s-%d", ErrOffsetChanged, want, old.Offset, o.Topic, o.Partition)
 		}
 		fence = fence || old.fenced(s.now) // the members of an earlier reset are not back yet
@@ -130,7 +133,8 @@ func (g *Group) liveReset(s *step, r *LiveReset) error {
 	return nil
 }
 
-// liveResetObstacle says why removing the members would not move the group, or would do harm.
+// liveResetObstacle returns the reason why a live reset would have no effect on the group or would
+// do harm. It returns "" if there is none.
 func (g *Group) liveResetObstacle() string {
 	isConnector := func(id string) bool { return strings.HasPrefix(id, "connector-consumer-") }
 	switch protocol := g.ProtocolType(); {
@@ -178,12 +182,13 @@ func (g *Group) removeAllMembers(s *step) {
 	}
 	c := &g.classic
 	g.reset.generation = c.generation
-	clear(c.reserved) // a running rebalance must wait for nobody
+	clear(c.reserved) // a running rebalance must not wait for them
 	c.round.initial, c.round.cause = false, rebalanceCause{kind: CauseReset}
 	g.removeAndRebalance(s, CauseReset, func(*member) bool { return true })
 }
 
-// fenced reports whether the offset is still guarded by the live reset that has written it.
+// fenced reports whether the offset was written by a live reset and is still protected against late
+// commits.
 func (o *Offset) fenced(now Now) bool {
 	age := now.Wall - o.CommitTime
 	return (o.Origin == OriginResetUnfetched || o.Origin == OriginResetFetched) && max(age, -age) < resetFenceTimeout.Milliseconds()
@@ -192,7 +197,8 @@ func (o *Offset) fenced(now Now) bool {
 // AwaitsFetch reports whether a MarkResetFetched must succeed before a consumer gets the offset.
 func (o *Offset) AwaitsFetch() bool { return o.Origin == OriginResetUnfetched }
 
-// markResetFetched tells members from tools by the client id: a classic OffsetFetch names no member.
+// markResetFetched distinguishes members from tools by the client id, because a classic OffsetFetch
+// has no member id.
 func (g *Group) markResetFetched(s *step, r *MarkResetFetched) error {
 	var read []CommittedOffset
 	member, inFlight := slices.Contains(g.clientIDs(), r.ClientID), g.writes.partitionsInFlight()
@@ -216,8 +222,9 @@ func (g *Group) markResetFetched(s *step, r *MarkResetFetched) error {
 }
 
 // keepsOldPosition reports whether a member has rejoined as the owner of a partition whose reset
-// offset nobody has fetched. With a cooperative assignor, franz-go does so if a commit tells it of
-// its removal, and would just read on. A failed SyncGroup makes every client drop its partitions.
+// offset no member has fetched. With a cooperative assignor, franz-go does that if it learns of its
+// removal from a failed commit, and it would continue from its old position. A failed SyncGroup
+// makes every client drop its partitions.
 func (g *Group) keepsOldPosition(now Now, memberID string) bool {
 	if !g.committed.wasReset {
 		return false
@@ -234,12 +241,12 @@ func (g *Group) keepsOldPosition(now Now, memberID string) bool {
 	})
 }
 
-// rejectPreResetCommit refuses a commit that may hold a position from before a live reset. refusal is the
-// result of checking the commit's member.
+// rejectPreResetCommit rejects a commit that may hold a position from before a live reset.
+// memberErr is the result of validating the commit's member.
 func (g *Group) rejectPreResetCommit(now Now, r *Commit, memberErr error) error {
 	if memberErr != nil {
-		// The first error would end a static member that has rejoined, and after the second one
-		// clients repeat the commit with their new epoch.
+		// ErrFencedInstance would terminate a static member that has rejoined, and after
+		// ErrStaleEpoch clients retry the commit with their new epoch.
 		misleads := errors.Is(memberErr, ErrFencedInstance) || errors.Is(memberErr, ErrStaleEpoch)
 		if misleads && r.Generation > 0 && r.Generation <= g.reset.generation {
 			return g.lateCommitError(r.MemberID)

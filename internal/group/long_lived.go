@@ -5,10 +5,11 @@ import (
 	"time"
 )
 
-// A consumer whose offset has expired starts at auto.offset.reset, and by default skips all that it
-// has not read. So a long-lived group keeps its offsets beyond their retention; see
-// RetentionPolicy.KeepLongLived. A group is long-lived once it has been in use for more than a day. So is a
-// group with an offset from a mirror or a restore, because its history is unknown.
+// A consumer whose offset has expired starts at auto.offset.reset, and by default skips everything
+// that it has not read. To prevent that, a long-lived group keeps its offsets beyond the retention
+// period; see RetentionPolicy.KeepLongLived. A group is long-lived once it has been in use for more
+// than a day. So is a group with an offset from a mirror or a restore, because its history is
+// unknown.
 //
 // The Activity and the commit times show how long a group has been in use, but compaction and the
 // removal of an offset can delete that evidence. So the result is stored with each offset.
@@ -34,8 +35,8 @@ func (g *Group) exemptsOffsets(policy RetentionPolicy) bool {
 	return policy.KeepLongLived && g.longLivedAt(g.LastUsedMs())
 }
 
-// isExempt reports whether an offset is exempt from expiration. A client that asks for a retention of
-// its own gets that retention.
+// isExempt reports whether an offset is exempt from expiration. An offset for which the client
+// requested its own retention period is not.
 func (g *Group) isExempt(o *CommittedOffset, policy RetentionPolicy) bool {
 	return g.exemptsOffsets(policy) && o.ExpireTime < 0 && o.Offset.Offset >= 0
 }
@@ -54,7 +55,7 @@ func (g *Group) MarkLongLived(now Now, policy RetentionPolicy) Decision {
 		if o.LongLived || o.Mirrored || !o.storesTopicID() { // tagged fields need a topic id
 			continue
 		}
-		if !inFlight[tp] && !g.Unstable(tp.Topic, tp.Partition) { // otherwise it would undo a commit
+		if !inFlight[tp] && !g.Unstable(tp.Topic, tp.Partition) { // otherwise it would overwrite a commit
 			o.LongLived = true
 			unmarked = append(unmarked, o)
 		}
@@ -68,8 +69,8 @@ func (g *Group) MarkLongLived(now Now, policy RetentionPolicy) Decision {
 	return s.out
 }
 
-// isPastRetention reports whether an offset is past its retention, and stays only because the group is
-// long-lived.
+// isPastRetention reports whether an offset is past its retention period, and is kept only because
+// the group is long-lived.
 func (g *Group) isPastRetention(o *CommittedOffset, policy RetentionPolicy) bool {
 	since, ok := g.unusedSince(o)
 	if !ok { // a rebalance does not bring a topic back into use
@@ -79,8 +80,8 @@ func (g *Group) isPastRetention(o *CommittedOffset, policy RetentionPolicy) bool
 		!g.Unstable(o.Topic, o.Partition) && (ok || len(g.Subscriptions()) > 0)
 }
 
-// OffsetsPastRetention visits, in no order, the offsets that are past their retention and stay only
-// because the group is long-lived.
+// OffsetsPastRetention visits, in no particular order, the offsets that are past their retention
+// period and are kept only because the group is long-lived.
 func (g *Group) OffsetsPastRetention(policy RetentionPolicy, visit func(CommittedOffset)) {
 	if !g.exemptsOffsets(policy) {
 		return

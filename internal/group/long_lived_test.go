@@ -9,13 +9,14 @@ import (
 
 const dayMs = 24 * 3_600_000
 
-// after handles a request after a pause. The log is then compacted, and the group loaded again.
+// after handles a request after an idle period. The log is then compacted, and the group is
+// reloaded.
 func (g *compactedGroup) after(idle time.Duration, r Request) {
 	g.now.Wall += (idle - time.Minute).Milliseconds()
 	g.do(r)
 }
 
-// keepsAll reports whether none of the offsets would expire after a pause of a month.
+// keepsAll reports whether none of the offsets would expire after an idle month.
 func (g *compactedGroup) keepsAll() bool {
 	policy := RetentionPolicy{CutoffMs: g.now.Wall + 23*dayMs, KeepLongLived: true, CutoffFor: func(time.Duration) time.Time {
 		return time.UnixMilli(g.now.Wall + 23*dayMs)

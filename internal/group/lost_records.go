@@ -7,17 +7,22 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// While a committed offset lies below the log start, anybody can see that the group has lost
-// records. The next commit destroys that evidence. So this commit stores the loss with the new
-// offset, and later ones carry it on until a user dismisses it.
+// While a committed offset is below the log start offset, it is evident that the group has lost
+// records. The next commit destroys that evidence. So that commit stores the loss with the new
+// offset, and later commits carry it forward until a user dismisses it.
+//
+// The loss is a tagged field, which the record of an offset with its own retention time
+// (OffsetCommit versions 2 to 4) cannot hold. Such a loss is no longer reported after the group
+// moves to another coordinator.
 
 // lostRecordsAfter returns the loss to store with a new offset.
 //
-// That the old offset lies below the log start is not enough: a running consumer may have read the
-// records just before they were deleted, and a tool may skip them on purpose. So the loss is what
-// the leader has refused on the way. A leader that is new or silent has no such count. Then all up
-// to the log start is lost, if there was a refusal, or if the group has been without members since
-// its last commit.
+// An old offset below the log start offset is not sufficient evidence: a running consumer may have
+// read the records just before they were deleted, and a tool may skip them on purpose. So the loss
+// is the number of offsets that the leader saw consumers skip after OFFSET_OUT_OF_RANGE. A leader
+// that is new or does not respond provides no such count. In that case everything up to the log
+// start offset counts as lost, provided that a fetch was out of range or that the group has been
+// without members since its last commit.
 func (g *Group) lostRecordsAfter(o *CommitOffset, nowMs int64) (lost kctlmsg.MissedRecords) {
 	old, ok := g.Offset(o.Topic, o.Partition)
 	if !ok || o.Mirrored || !old.TopicID.IsZero() && old.TopicID != o.TopicID {
@@ -35,21 +40,24 @@ func (g *Group) lostRecordsAfter(o *CommitOffset, nowMs int64) (lost kctlmsg.Mis
 	return lost
 }
 
-// HasLostRecords reports whether a loss was stored with one of the offsets, and is not dismissed.
+// HasLostRecords reports whether one of the offsets was stored with a loss that has not been
+// dismissed.
 func (g *Group) HasLostRecords() bool { return g.committed.lastLossMs > g.activity.DismissedMs }
 
-// MembersJoinedAfter reports whether the group has members, all of whom came after a commit.
+// MembersJoinedAfter reports whether the group has members, all of which joined after the offset
+// was committed.
 func (g *Group) MembersJoinedAfter(o *Offset) bool {
 	return g.activity.hasMembers && o.CommitTime <= g.activity.joinedMs
 }
 
-// DismissLosses ends the telling of the losses that were noticed up to a time. The group may have
-// members. The answer is nil.
+// DismissLosses is a request to stop reporting the losses that were detected up to a time. The
+// group may have members. The response is nil.
 type DismissLosses struct{ ThroughMs int64 }
 
 func (*DismissLosses) isRequest() {}
 
-// ErrDismissalPending asks to repeat a DismissLosses, which the group's next commit will store.
+// ErrDismissalPending asks the caller to retry a DismissLosses request. The group's next commit
+// will store the dismissal.
 var ErrDismissalPending = errors.New("an offset commit for the group is in progress; try again")
 
 // activitySaver is a Membership that can write the record with its Activity again.
@@ -74,7 +82,7 @@ func (g *Group) dismissLosses(s *step, r *DismissLosses) error {
 	}
 	inFlight := g.writes.partitionsInFlight()
 	for _, o := range g.Offsets() {
-		if inFlight[o.TopicPartition] || g.Unstable(o.Topic, o.Partition) { // it would undo that commit
+		if inFlight[o.TopicPartition] || g.Unstable(o.Topic, o.Partition) { // the write would overwrite that commit
 			continue
 		}
 		g.writeOffsets(s, []CommittedOffset{o})

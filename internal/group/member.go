@@ -33,8 +33,8 @@ type client struct {
 	id, host string
 }
 
-// awaitsResponse reports whether the member waits for the coordinator. It cannot send heartbeats
-// then, so its session is suspended.
+// awaitsResponse reports whether the member is waiting for a response from the coordinator. It
+// cannot send heartbeats meanwhile, so its session is suspended.
 func (m *member) awaitsResponse() bool { return m.join != 0 || m.sync != 0 }
 
 // expired reports whether the session is over.
@@ -42,7 +42,7 @@ func (m *member) expired(mono time.Duration) bool {
 	return mono >= m.deadline && (m.isNew || !m.awaitsResponse())
 }
 
-// metadata is what the member sent for a protocol.
+// metadata returns the metadata that the member sent for a protocol.
 func (m *member) metadata(protocol string) []byte {
 	for _, p := range m.protocols {
 		if p.Name == protocol {
@@ -103,7 +103,7 @@ func (c *classic) insert(m *member) {
 	c.noteDeadline(m.deadline)
 }
 
-// remove deletes a member. The caller must answer its parked calls.
+// remove deletes a member. The caller must reply to its parked calls.
 func (c *classic) remove(m *member) {
 	delete(c.members, m.id)
 	if m.instanceID != "" && c.instances[m.instanceID] == m.id {
@@ -248,8 +248,9 @@ func (c *classic) collectSubscriptions() {
 	}
 }
 
-// Subscribed reports whether members read the topic, as far as the coordinator can tell: consumers whose subscription does
-// not parse may read anything; groups that are not consumers subscribe to nothing.
+// Subscribed reports whether members read the topic, as far as the coordinator knows. Consumers
+// whose subscription cannot be parsed may read any topic. Members that are not consumers subscribe
+// to nothing.
 func (g *Group) Subscribed(topic string) bool {
 	if m := g.runner.members; m != nil {
 		return m.Subscribed(topic)

@@ -21,12 +21,13 @@ const (
 // String is the name in ListGroups.
 func (t Type) String() string { return [...]string{"classic", "consumer", "share", "streams"}[t] }
 
-// Membership holds the members of a consumer, share or streams group. It changes its state at once
-// and describes each change with Step.Put. The Group holds every answer back until all records so
-// far are committed. If the log refuses a write, the Group discards the Membership and loads a new
-// one, as after a failover.
+// Membership holds the members of a consumer, share or streams group. It changes its in-memory
+// state immediately, and records each change with Step.Put. The Group holds back every response
+// until all records so far are committed. If the log rejects a write, the Group discards the
+// Membership and loads a new one, as after a failover.
 type Membership interface {
-	// Decide handles the Body of a MembershipRequest. It calls Step.Respond or Step.Offload, or returns an error.
+	// Decide handles the Body of a MembershipRequest. It calls Step.Respond or Step.Offload, or
+	// returns an error.
 	Decide(s *Step, request any) error
 	Tick(s *Step)
 	NextDeadline() (time.Duration, bool)
@@ -39,13 +40,15 @@ type Membership interface {
 	Subscribed(topic string) bool
 }
 
-// CommitValidator is a Membership whose group has committed offsets.
+// CommitValidator is a Membership whose group can have committed offsets. It validates the member
+// in offset commits and fetches.
 type CommitValidator interface {
 	MayCommit(r *Commit) error
 	MayFetch(memberID string, epoch int32) error
 }
 
-// ClassicCompatible is a Membership that also serves classic members: its Decide gets *Join, *Sync, *Heartbeat and *Leave.
+// ClassicCompatible is a Membership that also serves members of the classic protocol: its Decide
+// receives *Join, *Sync, *Heartbeat and *Leave.
 type ClassicCompatible interface {
 	// Upgrade takes over the members of a classic group. protocols maps each member id to the
 	// protocols that the member supports.
@@ -56,7 +59,8 @@ type ClassicCompatible interface {
 // has no records. The members' sessions start now.
 type Loader func(id string, now Now, rs Records) Membership
 
-// MembershipRequest is a request to a Membership. A group of another type refuses it with ErrNotFound.
+// MembershipRequest is a request to a Membership. A group of another type rejects it with
+// ErrNotFound.
 type MembershipRequest struct {
 	Type Type
 	// Create allows the request to create the group, or to convert a classic group. That does not
@@ -81,7 +85,7 @@ func (g *Group) MembershipAs(t Type) (Membership, error) {
 	return g.runner.members, nil
 }
 
-// MayFetch checks the member that an OffsetFetch names, if it names one.
+// MayFetch validates the member id and epoch of an OffsetFetch request, if it has them.
 func (g *Group) MayFetch(memberID string, epoch int32) error {
 	if c, ok := g.runner.members.(CommitValidator); ok && (memberID != "" || epoch >= 0) {
 		return c.MayFetch(memberID, epoch)
@@ -94,14 +98,14 @@ type Step struct {
 	Now Now
 
 	runner    *membershipRunner
-	ticket    Ticket // zero once answered
+	ticket    Ticket // zero once the call has a reply
 	replies   []Reply
 	records   []Record
 	job       *Job
 	downgrade *Metadata
 }
 
-// Respond answers the request.
+// Respond sets the response to the request.
 func (s *Step) Respond(a Response) { s.reply(a, nil) }
 
 func (s *Step) reply(a Response, err error) {
@@ -111,9 +115,9 @@ func (s *Step) reply(a Response, err error) {
 	s.ticket = 0
 }
 
-// DroppedResponses returns a counter that rises whenever answers are replaced by errors because a write
-// timed out. The Membership keeps its state in that case, so it must repeat whatever it normally
-// tells a member only once.
+// DroppedResponses returns a counter that increases whenever responses are replaced by errors
+// because a write timed out. The Membership keeps its state in that case, so it must resend
+// whatever it normally sends to a member only once.
 func (s *Step) DroppedResponses() uint64 { return s.runner.dropped }
 
 // Put writes a record unless its key has that value already. A nil value is a tombstone. A step's records are one batch.
@@ -127,15 +131,16 @@ func (s *Step) Put(typ int16, name string, value []byte) {
 }
 
 // Offload ends the step with work that runs outside the lock, and so must not touch the Membership.
-// Other requests are handled meanwhile. Afterwards the function then continues the request, unless
-// the Membership was discarded.
+// Other requests are handled meanwhile. Afterwards, the continuation then resumes the request,
+// unless the Membership was discarded.
 func (s *Step) Offload(work func(), then func(*Step) error) {
 	s.job = &Job{Run: work, then: then, ticket: s.ticket, of: s.runner.members}
 	s.ticket = 0
 }
 
-// Downgrade ends the step by making the group a classic one. m has no leader, which tells this coordinator and any
-// later one that the assignments are incomplete and the members must rejoin.
+// Downgrade ends the step by converting the group to a classic group. m has no leader, which
+// indicates to this coordinator and any later one that the assignments are incomplete and the
+// members must rejoin.
 func (s *Step) Downgrade(m *Metadata) { s.downgrade = m }
 
 // RecordRebalance adds a finished rebalance to the group's History.

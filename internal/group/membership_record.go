@@ -27,7 +27,7 @@ var recordTypes = map[int16]struct {
 
 const rankAssignmentEpoch, rankGroupEpoch = 2, 6
 
-// Key names a record within its group.
+// Key identifies a record within its group.
 type Key struct {
 	Type int16
 	Name string // member id or regular expression; empty for records about the whole group
@@ -93,11 +93,12 @@ func (rs Records) keys() []Key {
 	})
 }
 
-// compactRecords holds the same data as Records, in the compact form in which a Group stores it.
+// compactRecords holds the same data as Records, in the memory-efficient form in which a Group
+// stores it.
 type compactRecords struct{ SmallMap[Key, []byte] }
 
 func (rs *compactRecords) set(k Key, value []byte) {
-	rs.few = slices.Clone(rs.few) // the slice may be shared; see share
+	rs.few = slices.Clone(rs.few) // the slice may be shared; see shareIfEqual
 	if value == nil {
 		rs.Delete(k)
 	} else {

@@ -85,8 +85,8 @@ func (k *membershipRunner) runStep(s *step, decide func(*Step) error) {
 	k.finishStep(s, st)
 }
 
-// finishStep turns what a Membership decided in a Step into the group's Decision. Answers wait for
-// the newest write, because they may depend on it.
+// finishStep turns what a Membership decided in a Step into the group's Decision. Responses wait
+// for the newest write, because they may depend on it.
 func (k *membershipRunner) finishStep(s *step, st *Step) {
 	g := k.g
 	if m := st.downgrade; m != nil {
@@ -196,7 +196,7 @@ func (k *membershipRunner) convertEmptyToClassic(s *step, r *Join) error {
 	return nil
 }
 
-// rollBack returns the group to its state before a write that the log refused. Earlier writes are
+// rollBack returns the group to its state before a write that the log rejected. Earlier writes are
 // in the log; later writes are cancelled.
 func (k *membershipRunner) rollBack(s *step, rejected WriteID, err error) {
 	g := k.g

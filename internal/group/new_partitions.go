@@ -11,28 +11,32 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// A consumer with auto.offset.reset=latest would skip what a new partition gets before the consumer
-// notices it. So a group that has committed an offset in a topic gets offset 0 in each partition
-// that is added. That is an ordinary committed offset, so lag, expiry, mirrors and backups need no
-// rule for it. A subscription is not enough: a consumer that never commits would never move that
-// offset, and would read the whole partition again at each start.
+// A consumer with auto.offset.reset=latest would skip the records that are produced to a new
+// partition before the consumer discovers it. So a group that has committed an offset in a topic
+// gets offset 0 in each partition that is added. That is an ordinary committed offset, so lag,
+// expiration, mirrors and backups need no special rule for it. A subscription alone does not
+// qualify: a consumer that never commits would never advance that offset, and would read the whole
+// partition again at each startup.
 //
-// The metadata does not say when a partition was added, and the coordinator may be down at that
-// moment. So the group stores how many partitions of each of its topics it has accounted for, and
-// any coordinator compares that with the metadata. A count begins at the size that the topic has
-// at the group's first commit in it. It passes a partition only after that has a committed offset,
-// so a lost write is repeated, and an offset that is deleted later does not come back.
+// The metadata does not record when a partition was added, and the coordinator may be down at that
+// moment. So the group stores, for each of its topics, how many partitions it has accounted for,
+// and any coordinator compares that count with the metadata. A count starts at the topic's
+// partition count at the group's first commit in it. It includes a new partition only after that
+// partition has a committed offset. As a result, a lost write is repeated, and an offset that is
+// deleted later does not come back.
 
-// TagPartitionCounts is the tagged field that holds the counts, in a classic group's record or in the
-// assignment epoch of the other types. Kafka skips it.
+// TagPartitionCounts is the number of the tagged field that holds the partition counts, in the
+// metadata record of a classic group or the assignment epoch record of the other types. Kafka skips
+// this field.
 const TagPartitionCounts = 104
 
 const (
 	maxOffsetsPerWrite = 1000             // offsets in one write
-	countsRetryBackoff = 10 * time.Second // after the log has refused a write
+	countsRetryBackoff = 10 * time.Second // after the log has rejected a write
 )
 
-// PartitionCounts is sorted by topic id. A list is shared, and never changed.
+// PartitionCounts holds the number of partitions that a group has accounted for in each of its
+// topics, sorted by topic id. A list is shared, and is never modified.
 type PartitionCounts []partitionCount
 
 type partitionCount struct {
@@ -42,7 +46,8 @@ type partitionCount struct {
 
 func compareCounts(a, b partitionCount) int { return bytes.Compare(a.topic[:], b.topic[:]) }
 
-// of returns the count of a topic, or its present size if it has none.
+// of returns the stored count of a topic. If there is none, it returns the topic's current
+// partition count and false.
 func (cs PartitionCounts) of(t *metadata.Topic) (int32, bool) {
 	size := int32(len(t.Partitions))
 	if i, ok := slices.BinarySearchFunc(cs, partitionCount{topic: t.ID}, compareCounts); ok {
@@ -66,20 +71,22 @@ func decodeCounts(data []byte) (cs PartitionCounts) {
 	return cs
 }
 
-// EncodedPartitionCounts returns the field that a Membership stores with its assignment epoch, under TagPartitionCounts.
+// EncodedPartitionCounts returns the tagged field that a Membership stores with its assignment
+// epoch, under TagPartitionCounts.
 func (s *Step) EncodedPartitionCounts() codec.Writer { return s.runner.g.tracked.counts.encode() }
 
 // trackedTopics is the state of SyncPartitionCounts.
 type trackedTopics struct {
 	counts   PartitionCounts // may be ahead of the log
 	stale    bool
-	resumeAt time.Duration // on Now.Mono; until then nothing is written. 0: no pause
+	resumeAt time.Duration // on Now.Mono; nothing is written until then. 0: no backoff
 }
 
-// PartitionCountsStale reports whether the driver must call SyncPartitionCounts. It asks after each decision.
+// PartitionCountsStale reports whether the driver must call SyncPartitionCounts. The driver checks
+// this after each decision.
 func (g *Group) PartitionCountsStale() bool { return g.tracked.stale && g.conf.Image != nil }
 
-// NotePartitionsAdded says that partitions were added to a topic.
+// NotePartitionsAdded notifies the group that partitions were added to a topic.
 func (g *Group) NotePartitionsAdded(t *metadata.Topic) {
 	g.tracked.stale = g.tracked.stale || g.TracksTopic(t)
 }
@@ -90,7 +97,8 @@ func (g *Group) TracksTopic(t *metadata.Topic) bool {
 	return counted
 }
 
-// SyncPartitionCounts brings the counts up to date, and writes them or the offsets of new partitions.
+// SyncPartitionCounts brings the partition counts up to date with the metadata. It writes the
+// counts, and the initial offsets of new partitions.
 func (g *Group) SyncPartitionCounts(now Now) Decision {
 	s, f := &step{now: now}, &g.tracked
 	if now.Mono >= f.resumeAt {
@@ -125,7 +133,7 @@ func (g *Group) consumedTopics() (topics []*metadata.Topic) {
 	if g.runner.typ == Share { // its start offsets follow a rule of their own
 		return nil
 	}
-	names := map[string]bool{} // false: by committed offsets only, which may be a deleted topic's
+	names := map[string]bool{} // false: only has committed offsets, which may belong to a deleted topic
 	for name := range g.CommittedTopics() {
 		names[name] = false
 	}
@@ -144,8 +152,9 @@ func (g *Group) consumedTopics() (topics []*metadata.Topic) {
 	return topics
 }
 
-// NewPartitionOffsets lists, in order, the offsets of a topic's new partitions that are not committed yet.
-// Every coordinator would write them, so a consumer may be given them at once.
+// NewPartitionOffsets lists, in order, the initial offsets of a topic's new partitions that are not
+// committed yet. Any coordinator would write the same offsets, so they may be returned to a
+// consumer immediately.
 func (g *Group) NewPartitionOffsets(t *metadata.Topic, nowMs int64) (owed []CommittedOffset) {
 	from, _ := g.tracked.counts.of(t)
 	if int(from) == len(t.Partitions) {
@@ -168,7 +177,7 @@ func (g *Group) NewPartitionOffsets(t *metadata.Topic, nowMs int64) (owed []Comm
 
 func (g *Group) writeNewPartitionOffsets(s *step, owed []CommittedOffset) {
 	inFlight := g.writes.partitionsInFlight()
-	owed = slices.DeleteFunc(owed, func(o CommittedOffset) bool { // it would undo such a commit
+	owed = slices.DeleteFunc(owed, func(o CommittedOffset) bool { // the write would overwrite such a commit
 		return inFlight[o.TopicPartition] || g.Unstable(o.Topic, o.Partition)
 	})
 	if len(owed) > 0 {
@@ -176,7 +185,7 @@ func (g *Group) writeNewPartitionOffsets(s *step, owed []CommittedOffset) {
 	}
 }
 
-// writeCounts writes the record that holds the counts again, unless it has them.
+// writeCounts rewrites the record that holds the partition counts, unless it is up to date.
 func (g *Group) writeCounts(s *step) {
 	if slices.Equal(g.loggedCounts(), g.tracked.counts) {
 		return

@@ -5,15 +5,16 @@ import (
 	"slices"
 )
 
-// offsetPages maps a topic's partitions to offsets. A group mostly has one in every partition, so
-// neighbours share a slice, which takes less than half the memory of a map. A single slice would be
-// long for a group that reads only a high partition.
+// offsetPages maps a topic's partitions to offsets. A group usually has an offset in every
+// partition, so neighbouring partitions share a slice (a page), which takes less than half the
+// memory of a map. A single slice would be long for a group that reads only a partition with a high
+// number.
 type offsetPages struct {
 	pages SmallMap[int32, []packedOffset] // by first partition; a gap is a zero packedOffset
 	count int
 }
 
-const pageMask = 15 // the bits of a partition that are its place in a page
+const pageMask = 15 // the bits of a partition number that are its index in a page
 
 func (p packedOffset) isSet() bool { return p.offsetDetails != nil }
 

@@ -16,9 +16,9 @@ type offsetTable struct {
 	lastMs     int64 // the newest commit time
 	lastLossMs int64 // the newest time of a loss
 	byTopic    SmallMap[string, *topicOffsets]
-	wasReset   bool // one has come from a live reset
+	wasReset   bool // an offset was written by a live reset
 
-	// These sum up the offsets that the group has had since it last had none.
+	// These fields summarize all offsets that the group has had since it last had none.
 	longLived bool
 	committer uint32 // the last one that is known
 	firstMs   int64  // the oldest commit time
@@ -101,8 +101,8 @@ func (o *offsetTable) get(topic string, partition int32) (Offset, bool) {
 	return Offset{}, false
 }
 
-// newestIn returns the offset in a topic that was committed last, or nil. The start of a new
-// partition is no commit.
+// newestIn returns the most recently committed offset in a topic, or nil. The initial offset of a
+// new partition does not count as a commit.
 func (o *offsetTable) newestIn(t *metadata.Topic) (newest *Offset) {
 	if in := o.byTopic.Get(t.Name); in != nil {
 		for _, p := range in.byPartition.All() {

@@ -20,17 +20,18 @@ type Offset struct {
 	CommitTime  int64     // milliseconds since 1970
 	ExpireTime  int64     // milliseconds since 1970 if the client asked for a retention of its own, else -1
 	TopicID     uuid.UUID // zero: not known; see also storesTopicID
-	// UnseenEpoch is set when LeaderEpoch is missing or may be too low. It is a leader epoch from
-	// which on the group has read no record, or 0 if that is unknown. Kafka has no such field.
+	// UnseenEpoch is set when LeaderEpoch is missing or may be too low. The group has read no
+	// record of this leader epoch or a later one. 0 means unknown. Kafka has no such field.
 	UnseenEpoch int32
-	// Mirrored says that a mirror, not a client of this cluster, wrote the offset. It needs a
-	// TopicID. Kafka has no such field.
+	// Mirrored indicates that a mirror, not a client of this cluster, wrote the offset. It is
+	// stored only with a TopicID. Kafka has no such field.
 	Mirrored bool
-	// Lost is what the group has lost of the partition. It is stored only with a TopicID.
+	// Lost counts the partition's records that were deleted before the group read them. It is
+	// stored only with a TopicID.
 	Lost kctlmsg.MissedRecords
 	// Origin is stored only with a TopicID.
 	Origin Origin
-	// LongLived says that the group is long-lived. It is stored only with a TopicID.
+	// LongLived indicates that the group is long-lived. It is stored only with a TopicID.
 	LongLived bool
 	// Committer is a hash of the user who committed the offset, or 0 if the user is anonymous or
 	// unknown. It is stored only with a TopicID.
@@ -48,15 +49,15 @@ func (o *Offset) BelongsTo(t *metadata.Topic) bool {
 // group is loaded again.
 func (o *Offset) storesTopicID() bool { return !o.TopicID.IsZero() && o.ExpireTime < 0 }
 
-// Origin says how an offset came about, or is 0 after an ordinary commit. The values are stored.
+// Origin records what wrote an offset. It is 0 after an ordinary commit. The values are stored.
 type Origin int8
 
 // The origins of offsets.
 const (
-	OriginNewPartition   Origin = iota + 1 // it stands for the log start of a partition that was added
+	OriginNewPartition   Origin = iota + 1 // represents the log start offset of an added partition
 	OriginResetUnfetched                   // a LiveReset, which no member has fetched yet
 	OriginResetFetched                     // a LiveReset that a member has fetched
-	OriginAnonymousTxn                     // a transaction that named no member, in a group with members
+	OriginAnonymousTxn                     // a transaction without a member id, in a group with members
 )
 
 // CommittedOffset is an Offset with its partition.
@@ -79,7 +80,7 @@ func (g *Group) VisitOffsets(visit func(CommittedOffset)) (commits int64) {
 	return g.committed.commits
 }
 
-// CommitCount is the number that VisitOffsets returns.
+// CommitCount returns how many offset commits were applied so far; see VisitOffsets.
 func (g *Group) CommitCount() int64 { return g.committed.commits }
 
 // CommittedTopics yields the topics in which the group has an offset, in no order.
@@ -103,7 +104,7 @@ func (g *Group) AppendCommitted(to []TopicPartition, topic string) []TopicPartit
 	return to
 }
 
-// Offsets are all committed offsets, by topic and partition.
+// Offsets returns all committed offsets, sorted by topic and partition.
 func (g *Group) Offsets() []CommittedOffset {
 	out := make([]CommittedOffset, 0, g.committed.count)
 	for tp, o := range g.committed.all() {
@@ -144,8 +145,9 @@ func (g *Group) offsetsBefore(offsets []CommitOffset) []int64 {
 	return before
 }
 
-// commitRecords makes the records of a commit, and the pending write that holds its answer until they are committed. Offsets
-// whose metadata is too large are left out, and refused one by one.
+// commitRecords builds the records of a commit, and the pending write that holds its response until
+// they are committed. Offsets whose metadata is too large are left out, and are rejected
+// individually.
 func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
 	offsets, retention := r.Offsets, r.Retention
 	a := &CommitResponse{Errs: make([]error, len(offsets))}
@@ -196,9 +198,10 @@ func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
 	return f, rs
 }
 
-// mayCommit accepts commits from members of the current generation. An empty group also accepts them from non-members, such
-// as tools and consumers with manual assignment. Commits are allowed during the join phase, when members commit the
-// partitions they are about to lose. They are refused between join and sync, when no member owns a partition.
+// mayCommit accepts commits from members of the current generation. An empty group also accepts
+// them from non-members, such as tools and consumers with manual assignment. Commits are allowed
+// during the join phase, when members commit the partitions that they are about to lose. They are
+// rejected between join and sync, when no member owns a partition.
 func (g *Group) mayCommit(s *step, r *Commit) error {
 	if g.runner.members != nil {
 		return g.runner.mayCommit(r)
@@ -227,7 +230,7 @@ func (g *Group) mayCommit(s *step, r *Commit) error {
 	return nil
 }
 
-// utf16Length is the length that Java gives a string.
+// utf16Length returns the length of a string as Java counts it, in UTF-16 code units.
 func utf16Length(s string) (n int) {
 	for _, r := range s {
 		n++
@@ -264,7 +267,8 @@ func (g *Group) deleteOffsets(s *step, r *DeleteOffsets) error {
 	return nil
 }
 
-// mayDeleteOffsets refuses a group whose members are not consumers, because their subscriptions are unknown.
+// mayDeleteOffsets rejects the request if the group's members are not consumers, because their
+// subscriptions are unknown.
 func (g *Group) mayDeleteOffsets() error {
 	switch {
 	case g.id == "":
@@ -286,8 +290,8 @@ func (g *Group) tombstones(tps []TopicPartition) []Record {
 	return rs
 }
 
-// delete decides on DeleteGroups. It also deletes offsets that are in flight, because they precede the tombstones in the
-// log.
+// delete handles a DeleteGroups request. It also deletes offsets that are in flight, because they
+// precede the tombstones in the log.
 func (g *Group) delete(s *step) error {
 	if !g.exists() {
 		return ErrNotFound

@@ -2,8 +2,9 @@ package group
 
 import "unicode/utf16"
 
-// PartitionFor is the partition of __consumer_offsets that keeps a group: the absolute value of the id's Java hash modulo
-// the number of partitions, where the absolute value of the smallest integer is taken for 0 (kafka.utils Utils.abs).
+// PartitionFor returns the partition of __consumer_offsets that stores a group: the absolute value
+// of the id's Java hash code, modulo the number of partitions. As in Kafka's Utils.abs, the
+// absolute value of the smallest integer is 0.
 func PartitionFor(group string, partitions int32) int32 {
 	var hash int32
 	for _, r := range group {

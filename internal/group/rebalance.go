@@ -23,14 +23,14 @@ type runningRebalance struct {
 	cause     rebalanceCause
 }
 
-// rebalanceCause says why a rebalance began.
+// rebalanceCause records why a rebalance began.
 type rebalanceCause struct {
 	kind   Cause
 	member string
-	reason string // as the client put it (KIP-800)
+	reason string // the client's reason (KIP-800)
 }
 
-// Cause says why a group was rebalanced.
+// Cause is the reason for a rebalance.
 type Cause string
 
 // The causes of a rebalance.
@@ -54,16 +54,16 @@ const (
 type Rebalance struct {
 	Generation int32 // the generation that it produced
 	Cause      Cause
-	Member     string        // who caused it
+	Member     string        // the member that caused it
 	Reason     string        // the client's reason (KIP-800), truncated to 255 bytes
 	Started    int64         // milliseconds since 1970
-	Took       time.Duration // until all had joined
+	Took       time.Duration // until all members had joined
 	Members    int           // in the new generation
 	Removed    int           // members that did not join again in time
 	Late       string        // id of the first removed member
 }
 
-// History is the last rebalances that this coordinator has seen, oldest first, at most 16.
+// History returns the last 16 rebalances that this coordinator has seen, oldest first.
 func (g *Group) History() []Rebalance {
 	return append([]Rebalance(nil), g.classic.history...)
 }
@@ -96,7 +96,7 @@ func (g *Group) rebalance(s *step, why rebalanceCause) {
 	g.maybeEndJoinPhase(s)
 }
 
-// failParkedSyncs answers every parked SyncGroup with an error.
+// failParkedSyncs fails every parked SyncGroup with err.
 func (g *Group) failParkedSyncs(s *step, err error) {
 	if g.classic.state != CompletingRebalance {
 		return
@@ -199,7 +199,7 @@ func (g *Group) respondToJoins(s *step) {
 	c.joining = 0
 }
 
-// joinResponse builds a member's JoinGroup answer for the current generation.
+// joinResponse builds a member's JoinGroup response for the current generation.
 func (g *Group) joinResponse(m *member, withMembers bool) *JoinResponse {
 	c := &g.classic
 	a := &JoinResponse{

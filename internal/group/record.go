@@ -16,11 +16,11 @@ const (
 	typeGroup     = 2
 )
 
-// Tagged fields of an offset. Kafka skips all but the first. They need version 4 of the value.
-// tagUnseenEpoch is an int32: one more than the leader epoch of the record before the offset.
-// tagMirrored is empty, and marks an offset that a mirror has written. tagLostRecords is two int64: the
-// number of lost records, and a time. tagOrigin is an int8. tagLongLived is empty, and tagCommitter
-// is an int32. See also TagActivity and TagPartitionCounts.
+// Tagged fields of an offset record. They need version 4 of the value, and Kafka skips all but the
+// first. tagUnseenEpoch is an int32: one more than the leader epoch of the record before the
+// offset. tagMirrored is empty, and marks an offset that a mirror has written. tagLostRecords is
+// two int64: the number of lost records, and a time. tagOrigin is an int8. tagLongLived is empty,
+// and tagCommitter is an int32. See also TagActivity and TagPartitionCounts.
 const (
 	tagTopicID     = 0
 	tagUnseenEpoch = 100
@@ -31,7 +31,8 @@ const (
 	tagCommitter   = 107
 )
 
-// Record is something that __consumer_offsets says about a group: *OffsetRecord, *MetadataRecord or *MembershipRecord.
+// Record is a decoded record of __consumer_offsets: an *OffsetRecord, a *MetadataRecord or a
+// *MembershipRecord.
 type Record interface {
 	GroupID() string
 	Tombstone() bool // the value is null, which deletes the key
@@ -148,7 +149,7 @@ func appendOffset(dst []byte, o *Offset, a kctlmsg.Activity) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(o.Metadata))+1)
 	dst = append(dst, o.Metadata...)
 	dst = appendInt64(dst, o.CommitTime)
-	tags := len(dst) // where their number is
+	tags := len(dst) // the position of the tag count
 	dst = append(append(dst, 1, tagTopicID, uint8(len(o.TopicID))), o.TopicID[:]...)
 	if o.UnseenEpoch != 0 {
 		dst[tags]++

@@ -107,7 +107,7 @@ func decodeMetadata(value []byte) (*Metadata, error) {
 	if version >= 2 {
 		m.StateTime = v.Int64()
 	}
-	const smallest = 14 // bytes of a member in the tersest version
+	const smallest = 14 // the minimum encoded size of a member
 	n := v.ArrayLen(smallest)
 	for range n {
 		r := MemberRecord{ID: v.String()}

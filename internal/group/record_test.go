@@ -13,12 +13,12 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// vector is a record as bytes.
+// vector is a test vector: a record with its encoded key and value.
 type vector struct {
 	name       string
 	key, value string // hex
 	want       Record
-	rewritten  bool // Karst writes this record in another version than the one it is given in here
+	rewritten  bool // Karst writes this record in a different version
 }
 
 func topicID(t testing.TB, s string) uuid.UUID {
@@ -36,8 +36,8 @@ const (
 	subT      = "000100000001000174ffffffff00000000"
 )
 
-// vectors come from the log of Apache Kafka 4.4 (its names begin with "kafka"); the old versions are put together by
-// hand from the schemas.
+// vectors returns the test vectors. Those whose names begin with "kafka" come from the log of
+// Apache Kafka 4.4. The old versions are built by hand from the schemas.
 func vectors(t testing.TB) []vector {
 	sub, err := hex.DecodeString(subT)
 	if err != nil {
@@ -320,8 +320,8 @@ func TestRecordsRoundTrip(t *testing.T) {
 	})
 }
 
-// FuzzDecodeRecord: whatever the bytes are, decoding gives a record that survives being written again, or one of two
-// kinds of errors.
+// FuzzDecodeRecord checks that decoding any bytes returns either a record that survives a round
+// trip, or one of the two documented error types.
 func FuzzDecodeRecord(f *testing.F) {
 	for _, v := range vectors(f) {
 		key, value := v.bytes(f)
@@ -343,8 +343,9 @@ func FuzzDecodeRecord(f *testing.F) {
 	})
 }
 
-// storable tells whether a record can be written in the versions that Karst writes: compact strings can be longer, and
-// old versions keep an expiry from before 1970 or beside what has no place there.
+// storable reports whether a record can be written in the versions that Karst writes. A decoded
+// record may not be, because compact strings can be too long, and old versions can hold an expiry
+// time before 1970.
 func storable(r Record) bool {
 	fits := func(ss ...string) bool {
 		for _, s := range ss {
@@ -419,7 +420,7 @@ func TestPartitionFor(t *testing.T) {
 		{"g-consumer", 50, 32},
 		{"g-re", 50, 3},
 		{"jgrp", 50, 25},
-		{"g-share", 50, 43}, // seen at Kafka
+		{"g-share", 50, 43}, // observed in Apache Kafka
 		{"golden-group", 50, 49},
 		{"golden-retention", 50, 36},
 		{"", 50, 0},

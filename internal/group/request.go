@@ -6,9 +6,9 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Request is one of the calls a group decides on: *Join, *Sync, *Heartbeat, *Leave, *Commit,
-// *DeleteOffsets, *Delete. The Group keeps the byte slices of Join and Sync; nobody may change them
-// afterwards.
+// Request is a request that a group handles, such as *Join, *Sync, *Heartbeat, *Leave, *Commit,
+// *DeleteOffsets or *Delete. The Group keeps the byte slices of Join and Sync, so the caller must
+// not modify them afterwards.
 //
 // An empty instance id means a dynamic member.
 type Request interface{ isRequest() }
@@ -22,11 +22,11 @@ type Join struct {
 	ProtocolType         string
 	Protocols            []Protocol // in the order of the member's preference
 	SessionTimeout       time.Duration
-	RebalanceTimeout     time.Duration // how long the member may take to rejoin; zero or less: as long as SessionTimeout (version 0)
-	MemberIDSuffix       string        // the random part of the id that a new member gets, a UUID as text
-	RequireKnownMemberID bool          // version 4 and up: a new dynamic member must call again with the id it gets (KIP-394)
-	SkipAssignment       bool          // version 9 and up: a returning static leader can be told to keep the assignment (KIP-814)
-	Reason               string        // KIP-800, for people
+	RebalanceTimeout     time.Duration // the time allowed to rejoin; zero or less: SessionTimeout (version 0)
+	MemberIDSuffix       string        // the random part of a new member's id, a UUID as text
+	RequireKnownMemberID bool          // version 4 and up: a new dynamic member must rejoin with its id (KIP-394)
+	SkipAssignment       bool          // version 9 and up: a returning static leader can keep the assignment (KIP-814)
+	Reason               string        // KIP-800; for display only
 }
 
 // Protocol is an assignor that a member supports, with its metadata for the leader.
@@ -72,10 +72,10 @@ type LeavingMember struct {
 	Reason     string // KIP-800
 }
 
-// Commit is an OffsetCommit request (key 8). The caller has already refused and removed the topics
+// Commit is an OffsetCommit request (key 8). The caller has already rejected and removed the topics
 // and partitions that do not exist.
 type Commit struct {
-	MemberID            string // empty with Generation -1: a consumer that assigns itself, or a tool
+	MemberID            string // empty, with Generation -1, for manual assignment or a tool
 	InstanceID          string
 	ClientID            string // empty in a transaction
 	Generation          int32
@@ -83,13 +83,14 @@ type Commit struct {
 	ResetIf             ResetCondition
 	Retention           time.Duration // versions 2 to 4; negative: the broker's
 	Offsets             []CommitOffset
-	Reset               bool   // it is known to come from a tool, and not from a consumer
+	Reset               bool   // the commit is known to come from a tool, not from a consumer
 	Committer           uint32 // see Offset
 
 	origin Origin
 }
 
-// ResetCondition says when a commit is a reset, whose answer has the offsets that it replaces.
+// ResetCondition determines when a commit counts as an offset reset. The response to a reset lists
+// the offsets that it replaces.
 type ResetCondition int8
 
 // The conditions of a reset.
@@ -110,11 +111,12 @@ type CommitOffset struct {
 	Mirrored    bool  // see Offset
 	CommitTime  int64 // 0: now; a mirror sets it when it corrects an offset
 	Metadata    string
-	// The coordinator sets these if the commit may pass deleted records; see kctlmsg.LagResult.
+	// The coordinator sets these fields if the commit may skip deleted records; see
+	// kctlmsg.LagResult.
 	LogStart, OutOfRangeBelow, Skipped int64
 }
 
-// TopicPartition names a partition.
+// TopicPartition identifies a partition.
 type TopicPartition struct {
 	Topic     string
 	Partition int32
@@ -136,12 +138,13 @@ func (*Commit) isRequest()        {}
 func (*DeleteOffsets) isRequest() {}
 func (*Delete) isRequest()        {}
 
-// Response is the response to a request that is not refused as a whole: *JoinResponse, *SyncResponse,
-// *HeartbeatResponse, *LeaveResponse, *CommitResponse, *DeleteOffsetsResponse, *DeleteResponse, or a type
-// that a Membership defines. Answers share byte slices with the group, so they must not be changed.
+// Response is the response to a request that is not rejected as a whole: *JoinResponse,
+// *SyncResponse, *HeartbeatResponse, *LeaveResponse, *CommitResponse, *DeleteOffsetsResponse,
+// *DeleteResponse, or a type that a Membership defines. Responses share byte slices with the group,
+// so they must not be modified.
 type Response any
 
-// JoinResponse answers Join. Members is empty for all but the leader.
+// JoinResponse is the response to Join. Members is empty for all members but the leader.
 type JoinResponse struct {
 	MemberID       string
 	Generation     int32
@@ -159,17 +162,17 @@ type JoinMember struct {
 	Metadata   []byte // of the protocol that was chosen
 }
 
-// SyncResponse answers Sync.
+// SyncResponse is the response to Sync.
 type SyncResponse struct {
 	ProtocolType string
 	Protocol     string
 	Assignment   []byte
 }
 
-// HeartbeatResponse answers Heartbeat.
+// HeartbeatResponse is the response to Heartbeat.
 type HeartbeatResponse struct{}
 
-// LeaveResponse answers Leave, in the order of the request.
+// LeaveResponse is the response to Leave. Its results are in the order of the request.
 type LeaveResponse struct {
 	Results []LeaveResult
 }
@@ -181,16 +184,17 @@ type LeaveResult struct {
 	Err        error
 }
 
-// CommitResponse answers Commit: an error, or nil, for each of its offsets.
+// CommitResponse is the response to Commit. It has an error, or nil, for each offset.
 type CommitResponse struct {
 	Errs     []error
 	Replaced []int64 // only for a reset; -1: the partition had no offset
 }
 
-// DeleteOffsetsResponse answers DeleteOffsets: an error, or nil, for each of its partitions.
+// DeleteOffsetsResponse is the response to DeleteOffsets. It has an error, or nil, for each
+// partition.
 type DeleteOffsetsResponse struct {
 	Errs []error
 }
 
-// DeleteResponse answers Delete.
+// DeleteResponse is the response to Delete.
 type DeleteResponse struct{}

@@ -15,8 +15,9 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// TestScripts runs the specification in testdata/scripts. A script is about one group. Members have names; their ids are
-// the name (or the instance id) and a number. Writes are committed at once unless held.
+// TestScripts runs the specification in testdata/scripts. Each script concerns one group. Members
+// have names, and a member's id is its name (or instance id) and a number. Writes are committed
+// immediately unless the script holds them.
 //
 // A burst of joins causes one rebalance; the initial delay, reserved ids (KIP-394), size limit and
 // longest rebalance timeout apply. Offsets expire only in an empty group or for topics that a
@@ -42,7 +43,7 @@ type script struct {
 	retention time.Duration
 	*testDriver
 	out    strings.Builder
-	who    map[Ticket]string // the call that a ticket names
+	who    map[Ticket]string // the call that each ticket identifies
 	ids    map[string]string // member name -> its id
 	gens   map[string]int32
 	fresh  int
@@ -63,7 +64,7 @@ func (s *script) printf(format string, args ...any) {
 	fmt.Fprintf(&s.out, format+"\n", args...)
 }
 
-// args are the words of a line: key=value, and the others.
+// args holds the arguments of a script line: key=value pairs and plain words.
 type args struct {
 	words  []string
 	fields map[string]string
@@ -155,7 +156,7 @@ func (s *script) line(line string) {
 	}
 }
 
-// fail is for the oldest write.
+// fail fails the oldest write.
 func (s *script) fail(how string) {
 	if len(s.open) == 0 {
 		s.t.Fatal("nothing to fail")
@@ -169,7 +170,7 @@ func (s *script) fail(how string) {
 	s.handle(s.g.WriteRejected(s.now, w, errors.New("not enough replicas")))
 }
 
-// inspect answers questions about the group.
+// inspect runs a command that prints part of the group's state.
 func (s *script) inspect(cmd string, a args) bool {
 	switch cmd {
 	case "state":
@@ -306,7 +307,7 @@ func subscription(topics ...string) []byte {
 	return appendInt32(b, -1)
 }
 
-// commitRequest is by a member, or by nobody when the name is "-".
+// commitRequest builds a commit by a member, or by a non-member if the name is "-".
 func (s *script) commitRequest(name, id string, gen int32, a args) *Commit {
 	r := &Commit{MemberID: id, InstanceID: a.str("instance", ""), Generation: gen, Retention: a.dur("retention", "-1ns")}
 	if name == "-" {
@@ -326,7 +327,7 @@ func (s *script) commitRequest(name, id string, gen int32, a args) *Commit {
 	return r
 }
 
-// printReply prints an answer.
+// printReply prints a reply.
 func (s *script) printReply(r Reply) {
 	call := s.who[r.Ticket]
 	if call == "" {
@@ -377,7 +378,7 @@ func errorList(n int, err func(int) error) string {
 	return strings.Join(out, ", ")
 }
 
-// printRecords prints what a decision writes.
+// printRecords prints the records that a decision writes.
 func (s *script) printRecords(rs []Record) {
 	var out []string
 	for _, r := range rs {
@@ -403,7 +404,7 @@ func (s *script) printRecords(rs []Record) {
 	s.printf("write %s", strings.Join(out, "; "))
 }
 
-// policyAt is the RetentionPolicy of a cluster that has always run.
+// policyAt returns the RetentionPolicy of a cluster that has never been down.
 func policyAt(now Now, retention time.Duration) RetentionPolicy {
 	cutoff := func(d time.Duration) time.Time { return time.UnixMilli(now.Wall).Add(-d) }
 	return RetentionPolicy{CutoffMs: cutoff(retention).UnixMilli(), CutoffFor: cutoff}

@@ -16,8 +16,9 @@ const (
 	phaseStable
 )
 
-// simClient is a consumer: it joins, syncs, reads the committed offsets of what it is given, and goes on from there,
-// committing. One call at a time; its requests arrive in the order in which it sent them.
+// simClient is a simulated consumer. It joins, syncs, fetches the committed offsets of its
+// partitions, and continues from there, committing as it goes. It makes one call at a time, and its
+// requests arrive in the order in which it sent them.
 type simClient struct {
 	s        *sim
 	name     string
@@ -37,9 +38,9 @@ type simClient struct {
 	skipped     bool
 	owned       []int32
 	at          map[int32]int64 // next offset to commit
-	atGen       string          // of which coordinator's life and generation they are
+	atGen       string          // the coordinator incarnation and generation of those offsets
 
-	call    int           // the one whose answer it waits for
+	call    int           // the call whose response it waits for
 	arrival time.Duration // of its latest request
 }
 
@@ -52,14 +53,14 @@ func (s *sim) newClient(i int) *simClient {
 	return c
 }
 
-// start starts the consumer, anew perhaps: it remembers nothing.
+// start starts or restarts the consumer, without any state.
 func (c *simClient) start() {
 	c.incarnation++
 	c.alive, c.phase, c.id, c.generation, c.owned, c.at, c.atGen = true, phaseJoin, "", -1, nil, map[int32]int64{}, ""
 	c.next(c.incarnation)
 }
 
-// injectFault is what can happen to a consumer.
+// injectFault may inject a fault into the consumer.
 func (c *simClient) injectFault() {
 	s := c.s
 	switch s.rng.IntN(4) {
@@ -80,7 +81,7 @@ func (c *simClient) injectFault() {
 	}
 }
 
-// crash ends the consumer without a word. It may come back.
+// crash stops the consumer without a LeaveGroup request. It may restart later.
 func (c *simClient) crash() {
 	c.alive = false
 	incarnation := c.incarnation
@@ -93,7 +94,7 @@ func (c *simClient) crash() {
 	}
 }
 
-// next makes the next call, unless the consumer has died since that was planned.
+// next makes the next call, unless the consumer has crashed since the call was scheduled.
 func (c *simClient) next(incarnation int) {
 	s := c.s
 	if !c.alive || c.incarnation != incarnation {
@@ -104,7 +105,7 @@ func (c *simClient) next(incarnation int) {
 		return
 	}
 	if c.phase == phaseJoin && c.generation >= 0 && c.id != "" && s.chance(0.3) {
-		c.send(c.commit()) // with what it thinks it has
+		c.send(c.commit()) // for the partitions that it believes it owns
 		return
 	}
 	switch c.phase {
@@ -128,7 +129,7 @@ func (c *simClient) next(incarnation int) {
 	}
 }
 
-// assignments deals the partitions out, if the consumer leads.
+// assignments distributes the partitions, if the consumer is the leader.
 func (c *simClient) assignments() []Assignment {
 	if len(c.lead) == 0 || c.skipped {
 		return nil
@@ -154,7 +155,7 @@ func (c *simClient) commit() *Commit {
 	return r
 }
 
-// send sends a request, and gives its answer up after a while.
+// send sends a request, and stops waiting for the response after a timeout.
 func (c *simClient) send(r Request) {
 	s := c.s
 	c.call++
@@ -179,14 +180,15 @@ func (c *simClient) send(r Request) {
 	})
 }
 
-// sendLateCommit is a commit on another connection while the consumer joins: it may come too late.
+// sendLateCommit commits on another connection while the consumer joins, so the commit may arrive
+// too late.
 func (c *simClient) sendLateCommit() {
 	c.arrival += c.s.between(0, 3*time.Second)
 	call := &simCall{c: c, n: -1, req: c.commit()}
 	c.s.after(c.arrival-c.s.now, func() { c.s.arrive(call) })
 }
 
-// handleReply takes an answer.
+// handleReply handles the reply to a call.
 func (c *simClient) handleReply(call *simCall, r Reply) {
 	if !c.alive || call.n != c.call {
 		return
@@ -202,7 +204,7 @@ func (c *simClient) handleReply(call *simCall, r Reply) {
 	c.s.after(delay, func() { c.next(incarnation) })
 }
 
-// handleError finds out what to do after an error.
+// handleError decides what the consumer does after an error.
 func (c *simClient) handleError(err error) {
 	var reserved *MemberIDRequiredError
 	switch {
@@ -213,7 +215,8 @@ func (c *simClient) handleError(err error) {
 	case errors.Is(err, ErrIllegalGeneration), errors.Is(err, ErrGenerationWithoutGroup), errors.Is(err, ErrRebalanceInProgress):
 		c.phase = phaseJoin
 	case errors.Is(err, ErrFencedInstance):
-		// Its own next life, or a request of its own that came twice, has taken its place: begin anew.
+		// The consumer's place was taken by its own next incarnation, or by a request of its own
+		// that arrived twice. Start again.
 		c.id, c.generation, c.phase, c.owned = "", -1, phaseJoin, nil
 	case errors.Is(err, errUnavailable):
 	default:
@@ -221,12 +224,12 @@ func (c *simClient) handleError(err error) {
 	}
 }
 
-// handleResponse goes on after an answer.
+// handleResponse continues after a successful response.
 func (c *simClient) handleResponse(a Response, delay time.Duration) time.Duration {
 	switch a := a.(type) {
 	case *JoinResponse:
 		if c.generation != a.Generation {
-			c.owned = nil // of the generation before
+			c.owned = nil // from the previous generation
 		}
 		c.id, c.generation, c.lead, c.skipped, c.phase = a.MemberID, a.Generation, nil, a.SkipAssignment, phaseSync
 		if a.Leader == a.MemberID {
@@ -240,8 +243,8 @@ func (c *simClient) handleResponse(a Response, delay time.Duration) time.Duratio
 	return delay
 }
 
-// own takes partitions over: from what is committed, and not from before what the consumer itself has sent in this
-// generation, which may still be on its way.
+// own takes over the assigned partitions. It resumes at the committed offsets, but not below the
+// commits that the consumer itself has sent in this generation, which may still be in flight.
 func (c *simClient) own(assignment []byte) {
 	generation := fmt.Sprintf("%s %d", c.id, c.generation)
 	was := c.at

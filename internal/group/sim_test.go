@@ -15,15 +15,17 @@ import (
 	"time"
 )
 
-// The simulation: consumers, tools and a coordinator under a seed. Messages are late or lost, requests come twice,
-// answers do not arrive, consumers crash, stall, leave and come back, the log refuses writes or commits them late, the
-// coordinator fails over to what was committed. After every step the invariants of Group are checked from outside; at the
-// end everything heals, and the group must become Stable with exactly the consumers that live.
+// The simulation runs consumers, tools and a coordinator from a random seed. Messages are delayed
+// or lost, requests are duplicated, and responses are dropped. Consumers crash, stall, leave and
+// return. The log rejects writes or commits them late, and the coordinator fails over to the
+// committed state. After every step, the invariants of Group are checked from the outside. At the
+// end all faults stop, and the group must become Stable with exactly the consumers that are
+// running.
 
 const (
 	simPartitions = 6
-	simFaults     = 150 * time.Second // how long things go wrong
-	simHealing    = 120 * time.Second // how long the group may take afterwards
+	simFaults     = 150 * time.Second // how long faults are injected
+	simHealing    = 120 * time.Second // how long the group may take to converge afterwards
 )
 
 var errUnavailable = errors.New("coordinator not available")
@@ -62,8 +64,8 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-// TestSimulationIsDeterministic holds the machine to its seed: were the order of a map to decide something, it would not
-// give the same trace twice.
+// TestSimulationIsDeterministic checks that a seed determines the whole run. If a decision depended
+// on map iteration order, two runs would give different traces.
 func TestSimulationIsDeterministic(t *testing.T) {
 	for seed := range uint64(5) {
 		a, b := runSim(t, seed), runSim(t, seed)
@@ -85,7 +87,7 @@ type sim struct {
 		Sum64() uint64
 	}
 	stats  map[string]int
-	broken bool // a fault has been reported
+	broken bool // a failure has been reported
 	faulty bool
 
 	conf        Config
@@ -94,20 +96,20 @@ type sim struct {
 	log         []simRecord
 	applied     int                      // records of log that are committed
 	pending     []simWrite               // writes in the log that are not committed
-	state       map[TopicPartition]int64 // what the applied records say
+	state       map[TopicPartition]int64 // the offsets according to the applied records
 	meta        *Metadata
 
 	ticket  Ticket
-	calls   map[Ticket]*simCall // not answered
+	calls   map[Ticket]*simCall // waiting for a reply
 	clients []*simClient
 
-	generation int32           // newest that this coordinator told anybody
-	notified   map[string]bool // who belongs to it
+	generation int32           // the newest that this coordinator has sent to a member
+	notified   map[string]bool // the members of that generation
 }
 
 type simRecord struct {
 	r    Record
-	free bool // may make the offset smaller: a tool's commit
+	free bool // a tool's commit, which may lower the offset
 }
 
 type simWrite struct {
@@ -115,7 +117,7 @@ type simWrite struct {
 	end int // of its records in the log
 }
 
-// simCall is a request on its way.
+// simCall is a request in flight.
 type simCall struct {
 	c   *simClient // nil: a tool
 	n   int        // the client's number of the call
@@ -148,7 +150,7 @@ func (s *sim) after(d time.Duration, do func()) {
 	heap.Push(&s.queue, event{s.now + d, s.seq, do})
 }
 
-// chance is for faults: it is never true after the healing.
+// chance decides whether to inject a fault. It is always false after heal.
 func (s *sim) chance(p float64) bool { return s.rng.Float64() < p && s.faulty }
 
 func (s *sim) between(lo, hi time.Duration) time.Duration {
@@ -209,7 +211,7 @@ func (s *sim) tick() {
 	s.after(wait, s.tick)
 }
 
-// injectFault is what happens now and then beside the consumers.
+// injectFault occasionally causes an event that does not come from the consumers.
 func (s *sim) injectFault() {
 	if !s.faulty {
 		return
@@ -234,7 +236,7 @@ func (s *sim) injectFault() {
 	case 5:
 		tool(&Leave{Members: []LeavingMember{{InstanceID: "i" + strconv.Itoa(s.rng.IntN(6))}}})
 	case 6:
-		// Somebody asks for an id and is never seen again.
+		// A client requests a member id and never returns.
 		tool(&Join{ProtocolType: "consumer", Protocols: []Protocol{{"range", subscription("t")}}, SessionTimeout: 6 * time.Second, RequireKnownMemberID: true, ClientID: "ghost"})
 		s.stats["reserved dropped"]++
 	default:
@@ -264,7 +266,8 @@ func (s *sim) arrive(c *simCall) {
 	s.handle(d, c.req)
 }
 
-// mayAct checks that somebody whom the group heard belongs to the newest generation that anybody was told of.
+// mayAct checks that a member whose request the group accepted belongs to the newest generation
+// that was sent to any member.
 func (s *sim) mayAct(what, id string, generation int32) {
 	if generation != s.generation || !s.notified[id] {
 		s.failf("%s of %s in generation %d was accepted, the newest is %d", what, id, generation, s.generation)
@@ -323,7 +326,8 @@ func (s *sim) commitUpTo(end int) {
 	}
 }
 
-// model applies a record to what the simulation knows, and checks that offsets grow.
+// model applies a record to the simulation's model of the offsets, and checks that offsets
+// increase.
 func (s *sim) model(r simRecord) {
 	switch q := r.r.(type) {
 	case *OffsetRecord:
@@ -342,7 +346,7 @@ func (s *sim) model(r simRecord) {
 		if q.Metadata == nil {
 			s.stats["deleted"]++
 			if s.g.classic.state == Empty {
-				s.generation = 0 // whoever comes next finds a new group
+				s.generation = 0 // the next request finds a new group
 			}
 		} else if len(q.Metadata.Members) == 0 {
 			s.stats["emptied"]++
@@ -381,7 +385,7 @@ func (s *sim) failover() {
 	s.note("failover, generation %d", s.generation)
 }
 
-// reply checks an answer and sends it to its client.
+// reply checks a reply and sends it to its client.
 func (s *sim) reply(r Reply) {
 	c := s.calls[r.Ticket]
 	if c == nil {
@@ -420,7 +424,8 @@ func (s *sim) checkReply(c *simCall, r Reply) {
 		s.mayAct("sync", q.MemberID, q.Generation)
 		i := slices.IndexFunc(s.meta.Members, func(m MemberRecord) bool { return m.ID == q.MemberID })
 		if i < 0 && a.Assignment != nil || i >= 0 && string(s.meta.Members[i].Assignment) != string(a.Assignment) {
-			// A replaced static member syncs before its new id is committed at the earliest by guessing it.
+			// A replaced static member could sync before its new id is committed only by guessing
+			// the id.
 			s.failf("assignment %q of %s is not the stored one", a.Assignment, q.MemberID)
 		}
 	case *HeartbeatResponse:
@@ -439,7 +444,7 @@ func (s *sim) checkReply(c *simCall, r Reply) {
 	}
 }
 
-// checkJoin follows the generations that members are told.
+// checkJoin tracks the generations that are sent to members.
 func (s *sim) checkJoin(q *Join, a *JoinResponse) {
 	if a.Generation < s.generation {
 		s.failf("generation goes back from %d to %d", s.generation, a.Generation)
@@ -447,7 +452,7 @@ func (s *sim) checkJoin(q *Join, a *JoinResponse) {
 	if a.Generation != s.generation {
 		s.generation, s.notified = a.Generation, map[string]bool{}
 		for id := range s.g.classic.members {
-			s.notified[id] = true // static members that are away belong to it without having been told
+			s.notified[id] = true // absent static members belong to it without a response
 		}
 	}
 	if q.InstanceID != "" && q.MemberID == "" && s.g.classic.state == Stable {
@@ -456,7 +461,7 @@ func (s *sim) checkJoin(q *Join, a *JoinResponse) {
 	s.notified[a.MemberID] = true
 }
 
-// check looks into the group after every step.
+// check verifies the group's invariants after every step.
 func (s *sim) check() {
 	c := &s.g.classic
 	joining, supported := 0, map[string]int{}
@@ -502,7 +507,7 @@ func (s *sim) check() {
 	}
 }
 
-// heal ends the faults: consumers that are down come up.
+// heal stops the faults, and restarts the consumers that are down.
 func (s *sim) heal() {
 	s.note("healing")
 	s.faulty = false
@@ -514,7 +519,7 @@ func (s *sim) heal() {
 	}
 }
 
-// converged checks the end.
+// converged checks the final state.
 func (s *sim) converged() {
 	if s.broken {
 		return

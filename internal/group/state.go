@@ -12,7 +12,7 @@ const (
 	Dead
 	Assigning   // the target assignment is out of date
 	Reconciling // members are moving to the target assignment
-	NotReady    // a streams group lacks topics
+	NotReady    // topics of a streams group are missing
 )
 
 // String is the name in DescribeGroups and ListGroups.
@@ -37,7 +37,7 @@ func (s State) String() string {
 	}
 }
 
-// State is the group's state as clients are told.
+// State returns the group's state as it is reported to clients.
 func (g *Group) State() State {
 	if m := g.runner.members; m != nil {
 		return m.State()
@@ -48,7 +48,7 @@ func (g *Group) State() State {
 	return g.classic.state
 }
 
-// MemberCount is how many members the group has.
+// MemberCount returns the number of members.
 func (g *Group) MemberCount() int {
 	if m := g.runner.members; m != nil {
 		return m.Len()
@@ -56,7 +56,8 @@ func (g *Group) MemberCount() int {
 	return len(g.classic.members)
 }
 
-// ProtocolType is what kind of members the group has or had last: "consumer" for consumers, empty if it never had any.
+// ProtocolType returns the protocol type of the group's current or most recent members, such as
+// "consumer". It is empty if the group never had members.
 func (g *Group) ProtocolType() string {
 	if g.runner.members != nil {
 		return g.runner.typ.String()
@@ -84,7 +85,7 @@ type MemberDescription struct {
 	Assignment []byte
 }
 
-// Describe describes the group as it stands.
+// Describe returns the group's current state and members.
 func (g *Group) Describe() Description {
 	c := &g.classic
 	d := Description{State: g.State(), ProtocolType: c.protocolType, Generation: c.generation, Leader: c.leader}

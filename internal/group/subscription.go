@@ -11,7 +11,7 @@ import (
 // consumerType is the protocol type of consumers: their metadata is a subscription.
 const consumerType = "consumer"
 
-// errSubscription says that a member's metadata cannot be parsed as a consumer's subscription.
+// errSubscription indicates that a member's metadata cannot be parsed as a consumer's subscription.
 var errSubscription = errors.New("metadata is not a consumer's subscription")
 
 // SubscribedTopics reads the topics out of a subscription of the consumer protocol (ConsumerProtocolSubscription, any
@@ -32,7 +32,7 @@ func SubscribedTopics(metadata []byte) ([]string, error) {
 	return topics, nil
 }
 
-// ownedPartitions reads the partitions that a subscription claims, which it can from version 1 on.
+// ownedPartitions reads the owned partitions of a subscription, which it lists from version 1 on.
 func ownedPartitions(metadata []byte) []TopicPartition {
 	r := codec.Reader{Rest: metadata}
 	if r.Int16() < 1 {

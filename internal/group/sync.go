@@ -30,7 +30,7 @@ func (g *Group) sync(s *step, r *Sync) error {
 	return nil
 }
 
-// syncResponse builds a member's SyncGroup answer.
+// syncResponse builds a member's SyncGroup response.
 func (g *Group) syncResponse(m *member) *SyncResponse {
 	return &SyncResponse{ProtocolType: g.classic.protocolType, Protocol: g.classic.protocol, Assignment: m.assignment}
 }

@@ -5,18 +5,19 @@ import (
 	"slices"
 )
 
-// Transactional offsets are ordinary offset records in a batch with the producer's id. A COMMIT marker in the group's
-// partition applies them, and an ABORT marker discards them (KIP-98). Until then they are pending, and clients that require
-// stable offsets must retry (KIP-447).
+// Transactional offsets are ordinary offset records in a batch with the producer's id. A COMMIT
+// marker in the group's partition applies them, and an ABORT marker discards them (KIP-98). Until
+// then they are pending, and clients that require stable offsets must retry (KIP-447).
 //
-// Of two records for one partition the later one in the log wins, whenever its marker comes. Compaction keeps that one too.
+// If two records are for the same partition, the later one in the log wins, regardless of when its
+// marker arrives. That is also the record that compaction keeps.
 
 // TxnCommit is a TxnOffsetCommit request (key 28).
 type TxnCommit struct {
 	Producer   Producer
 	MemberID   string
 	InstanceID string
-	Generation int32 // -1, with neither id: a client that does not say which member it is (before KIP-447)
+	Generation int32 // -1, with neither id, from a client before KIP-447
 	Offsets    []CommitOffset
 	Committer  uint32 // see Offset
 }

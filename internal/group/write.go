@@ -36,7 +36,7 @@ type pendingWrite struct {
 	offsets        []TopicPartition // the partitions whose offsets the records change
 	records        []Record
 	fromMembership bool  // the records describe a change that a Membership has already made
-	failed         error // set when the write is overdue
+	failed         error // set when the write has timed out
 	txn            bool  // the write is transactional: its offsets are unstable until the marker
 }
 
@@ -72,7 +72,7 @@ func (g *Group) addToWrite(s *step, more *pendingWrite, rs []Record) {
 	s.out.Records = f.records
 }
 
-// writeOffsets stores offsets that no client has committed. The step's call gets the answer nil.
+// writeOffsets stores offsets that no client has committed. The step's call gets a nil response.
 func (g *Group) writeOffsets(s *step, offsets []CommittedOffset) {
 	f := &pendingWrite{}
 	if s.ticket != 0 {
@@ -87,7 +87,7 @@ func (g *Group) writeOffsets(s *step, offsets []CommittedOffset) {
 	g.addToWrite(s, f, rs)
 }
 
-// WriteInFlight reports whether the group still waits for write w. See Refused.
+// WriteInFlight reports whether the group still waits for write w. See WriteRejected.
 func (g *Group) WriteInFlight(w WriteID) bool { return g.writes.open[w] != nil }
 
 // endWrite removes a write from those in flight, and returns it.

@@ -11,13 +11,13 @@ import (
 )
 
 // A mirror adds the source's ACLs and quotas to this cluster, and removes them when the source
-// does. Making the two clusters equal would delete the rules that this cluster has of its own. So
-// the mirror stores a list of the rules that it has created or taken over (Made), and changes or
-// removes no others: a rule that was here before, or a quota that somebody has changed here,
-// belongs to the operator. If the source does not list its ACLs or quotas, as when a permission is
-// missing, the copied ones stay as they are.
+// does. Making the two clusters identical would delete this cluster's own rules. The mirror
+// therefore stores the list of rules that it has created or taken over (its managed rules), and
+// never changes or removes any other. A rule that already existed locally, or a quota that somebody
+// has changed locally, belongs to the operator. If the source does not list its ACLs or quotas, for
+// example because a permission is missing, the copied rules remain unchanged.
 
-// SourceAccess is what the source says about its ACLs and quotas.
+// SourceAccess holds the ACLs and quotas that the source reports.
 type SourceAccess struct {
 	ACLs, Quotas Fact[[]metadata.SecurityRecord]
 	Origins      Origins // what the source has copied from this cluster
@@ -29,13 +29,13 @@ type AccessPlan struct {
 	// Command applies Change, and stores what the mirror must remember. It is empty if nothing
 	// differs.
 	Command metadata.AlterMirror
-	Managed []metadata.SecurityRecord // the mirror's own rules after the change
+	Managed []metadata.SecurityRecord // the mirror's managed rules after the change
 
-	ACLs, Quotas int      // how many rules exist here for the source's, after the change
+	ACLs, Quotas int      // how many of the source's rules exist locally after the change
 	Users        []string // the users in those ACLs that have no SCRAM credential here, sorted
-	Skipped      []string // a sentence for each rule that is not copied as it is, or exists only here
-	// Effects has a sentence for each rule that Change removes, and for each new one that touches
-	// the cluster, a wildcard or something local.
+	Skipped      []string // a message for each rule that is not copied unchanged, or is local only
+	// Effects has a message for each rule that Change removes, and for each new rule that applies
+	// to the whole cluster, to a wildcard, or to a local topic or user.
 	Effects []string
 }
 
@@ -77,7 +77,7 @@ type accessPlanner struct {
 	quotaKeys map[metadata.Quota]bool          // the keys of the source's valid quotas
 	fromHere  map[metadata.SecurityRecord]bool // see rulesMirroredFromHere
 
-	managed, nextManaged ruleSet                   // the mirror's own rules before and after the change
+	managed, nextManaged ruleSet                   // the mirror's managed rules before and after the change
 	withheld             ruleSet                   // as in metadata.MirrorHeader, after the change
 	inheritable          []metadata.SecurityRecord // the rules of deleted mirrors that this one does not inherit
 
@@ -110,7 +110,7 @@ func newAccessPlanner(source SourceAccess, scope AccessScope, m *metadata.Mirror
 	return p
 }
 
-// sourceRule returns whether the source has an ACL, or a quota with any valid value.
+// sourceRule looks up an ACL at the source, or a quota with the same key and any valid value.
 func (p *accessPlanner) sourceRule(r metadata.SecurityRecord) Fact[metadata.SecurityRecord] {
 	if q, ok := r.(metadata.Quota); ok {
 		return entryOf(p.source.Quotas, r, p.quotaKeys[quotaKey(q)])
@@ -127,7 +127,8 @@ func SCRAMUsers(s *metadata.Security) map[string]bool {
 	return users
 }
 
-// command changes the rules and the mirror's record of them together, so a kill cannot part them.
+// command returns one command that updates both the rules and the mirror's list of them, so that a
+// crash cannot leave the two inconsistent.
 func (p *accessPlanner) command() metadata.AlterMirror {
 	c := p.mirror.Alter()
 	if len(p.Change.Put)+len(p.Change.Delete) > 0 {
@@ -171,7 +172,7 @@ func (p *accessPlanner) noteEffect(r metadata.SecurityRecord, text string) {
 	p.Effects = append(p.Effects, fmt.Sprintf("The %s %s.", describeRule(r), text))
 }
 
-// describeRule names an ACL or a quota, without an article.
+// describeRule describes an ACL or a quota for a message, without a leading article.
 func describeRule(r metadata.SecurityRecord) string {
 	if q, ok := r.(metadata.Quota); ok {
 		return fmt.Sprintf("quota %.100s for %.200s", q.Key, quota.Describe(quota.Parts(q.Entity)))
@@ -211,7 +212,7 @@ func isDeny(r metadata.SecurityRecord) bool {
 
 func isQuota(r metadata.SecurityRecord) bool { return !isACL(r) }
 
-// FilterACLs returns those of the rules that are ACLs.
+// FilterACLs returns the ACLs among rules, and omits the quotas.
 func FilterACLs(rules []metadata.SecurityRecord) (acls []acl.Binding) {
 	for _, r := range rules {
 		if a, ok := r.(metadata.ACL); ok {

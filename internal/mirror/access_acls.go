@@ -9,15 +9,15 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// This file plans a mirror's ACLs. A Deny wins over every Allow, so leaving one out can give a user
-// more here than at the source. Therefore a Deny that is not copied as it is, for whatever reason,
-// is still copied where it meets an Allow that is. If the Deny cannot be stored, that Allow is not
-// copied.
+// This file plans a mirror's ACLs. A Deny overrides every Allow, so omitting a Deny can give a user
+// more access locally than at the source. A Deny that is not copied unchanged, for whatever reason,
+// is therefore still copied for the names on which it overlaps a copied Allow. If the Deny cannot
+// be stored, that Allow is not copied either.
 
-// skippedACL is an ACL of the source that is not copied as it is.
+// skippedACL is an ACL of the source that is not copied unchanged.
 type skippedACL struct {
 	acl.Binding
-	why string // the end of the note about it; empty if it needs none
+	why string // completes the note about the ACL; empty if no note is needed
 }
 
 func (p *accessPlanner) planACLs() {
@@ -66,7 +66,8 @@ func (p *accessPlanner) planACLs() {
 	}
 }
 
-// chooseACLs returns the ACLs that this cluster should have for the source's.
+// chooseACLs returns the ACLs that this cluster should have, and the source's ACLs that are not
+// copied unchanged.
 func (p *accessPlanner) chooseACLs() (wanted ruleSet, left []skippedACL) {
 	unrelated := 0
 	for _, b := range FilterACLs(p.atSource.list) {
@@ -96,8 +97,9 @@ func (p *accessPlanner) chooseACLs() (wanted ruleSet, left []skippedACL) {
 	return wanted, left
 }
 
-// narrow adds an ACL's effect on the mirror's topics and groups to wanted. It returns the end of
-// the note about the ACL, or "" if the ACL is only about names that the filters do not select.
+// narrow adds to wanted a literal ACL for each of the mirror's topics or groups that b covers. It
+// returns the text that completes the note about b, or "" if b applies only to names that the
+// filters do not select.
 func (p *accessPlanner) narrow(b acl.Binding, wanted *ruleSet) string {
 	const advice = "; to copy the ACL unchanged, add its resource name to " + ACLsInclude
 	literal := p.filter.narrowed(b)
@@ -139,7 +141,7 @@ func (p *accessPlanner) preserveDeny(deny acl.Binding, wanted *ruleSet) {
 	}
 }
 
-// intersectDeny returns deny with the pattern for the names that both ACLs cover. It returns false if
+// intersectDeny returns deny, restricted to the names that both ACLs cover. It returns false if
 // they have no name or no user in common.
 func intersectDeny(deny, allow acl.Binding) (acl.Binding, bool) {
 	isOneUser := func(principal string) bool { return principal != acl.Everyone && strings.HasPrefix(principal, "User:") }
@@ -175,16 +177,16 @@ func (p *accessPlanner) hasWiderACL(b acl.Binding) bool {
 	return false
 }
 
-// isCutOver reports whether an ACL names exactly one topic, and that topic's copy has ended. Such
-// an ACL no longer follows the source, so that cleaning up there does not lock out the clients that
-// have moved here.
+// isCutOver reports whether an ACL applies to exactly one topic, and mirroring of that topic has
+// ended. Such an ACL no longer follows the source, so that a cleanup at the source does not lock
+// out the clients that have migrated.
 func isCutOver(m *metadata.Mirror, b acl.Binding) bool {
 	t, ok := m.Topic(b.Name)
 	return ok && b.Type == acl.Topic && b.Pattern == acl.Literal && t.State.Ended()
 }
 
-// addUser notes the user of an ACL as one who may need a password here. It leaves out the
-// principals that have none: the wildcard, the anonymous user, and the subjects of certificates.
+// addUser records the user of an ACL as one who may need a local password. It skips the principals
+// that have no password: the wildcard, the anonymous user and certificate subjects.
 func (p *accessPlanner) addUser(principal string) {
 	name, ok := strings.CutPrefix(principal, "User:")
 	if ok && name != acl.Wildcard && name != "ANONYMOUS" && !strings.Contains(name, "=") {

@@ -8,44 +8,50 @@ import (
 	"github.com/karstlog/karst/internal/security/acl"
 )
 
-// A revocation at the live site must hold at both sites, whichever of them has made the rule. This
-// file decides which rules a mirror counts as its own although it has not created them, and which
-// of the source's rules it must not copy because they came from here.
+// A rule that is revoked at the active site must be revoked at both sites, whichever of them
+// created it. This file decides which rules a mirror manages although it did not create them, and
+// which of the source's rules it must not copy because they originated in this cluster.
 //
-// A mirror inherits the rules of deleted mirrors of its source. When it has adopted topics, it also
-// takes over the rules that both sites have, and those that the source had copied from here. The
-// ordinary plan then removes the ones that the source has revoked. A rule that the source had
-// copied from here, and that was revoked here, is withheld until the source drops it. All this is
-// done once for each adoption, because the source's record of an ended mirror never changes: at a
-// later poll it would make a new grant of the same rule look like the old copy. The record of a
-// running mirror is current, so the rules in it are left alone at every poll. They are stored as
-// withheld, because that mirror may end in a failover before it has seen a revocation here.
+// A mirror inherits the rules of deleted mirrors of the same source. When it has adopted topics, it
+// also takes over the rules that both sites have, and those that the source had copied from this
+// cluster. The normal plan then removes the ones that the source has revoked. A rule that the
+// source had copied from this cluster, and that has been revoked locally, is withheld (not copied
+// back) until the source deletes it.
 //
-// Between two active sites, a failover turns the lost site's rules into copies of the other site's,
-// and the return cannot tell that site's mirror to let go of them. So an adoption also takes over
-// such copies. Both sites then count the rule as a copy, and a revocation at either of them holds.
-// A Deny is not taken over in this way, because dropping its copy there would open this cluster.
+// This takeover happens only once per adoption, because the source's origins for an ended mirror
+// never change: in a later poll, they would make a new grant of the same rule look like the old
+// copy. The origins of a running mirror are current, so every poll skips the rules in them. Those
+// rules are also stored as withheld, because the source's mirror may fail over before it has seen a
+// local revocation.
 //
-// A returning site has two mirrors of the other one, and the one that stays inherits the rules of
-// the return. The other site may adopt such a rule first. So a rule is inherited even if the source
-// counts it as a copy, and one that is revoked here while it waits for its heir there is withheld.
+// In an active-active setup, a failover turns the lost site's rules into copies of the other site's
+// rules, and the failback cannot make that site's mirror release them. An adoption therefore takes
+// over such copies too. Both sites then treat the rule as a copy, and a revocation at either site
+// takes effect. A Deny is not taken over in this way, because deleting its copy at the other site
+// would grant access to this cluster.
+//
+// A site that is failing back has two mirrors of the other site, and the permanent one inherits the
+// rules of the failback mirror. The other site may adopt such a rule first. A rule is therefore
+// inherited even if the source treats it as a copy, and a rule that is revoked locally before a
+// mirror at the source has inherited it is withheld.
 
 // ruleKind is what planOrigins needs to know about either the ACLs or the quotas.
 type ruleKind struct {
 	matches  func(metadata.SecurityRecord) bool
-	inScope  func(metadata.SecurityRecord) bool // whether a rule of this kind is within the mirror's reach
+	inScope  func(metadata.SecurityRecord) bool // whether a rule of this kind is in the mirror's scope
 	known    bool                               // the source has listed its rules of this kind
 	adopting bool
 }
 
-// maxOriginsTries is how often ReadRulesWithOrigins reads the rules while the source's mirrors change.
+// maxOriginsTries limits how often ReadRulesWithOrigins reads the rules while the source's mirrors
+// keep changing.
 const maxOriginsTries = 5
 
-// ReadRulesWithOrigins calls readRules, and returns the source's origins as they were during that call. A
-// mirror there may copy a rule from here, or remove its copy, between any two requests, and the
-// copy would then pass for a rule of the source's own. So the rules are read again until the
-// origins before and after have the same version. If that does not happen, a rule in any of the
-// answers counts as a copy.
+// ReadRulesWithOrigins calls readRules, and returns the source's origins as they were during that
+// call. A mirror at the source may copy a rule from this cluster, or remove its copy, between any
+// two requests, and the copy would then be mistaken for one of the source's own rules. The rules
+// are therefore read again until the origins have the same version before and after the read. If
+// that does not happen, a rule that appears in any of the responses counts as a copy.
 func ReadRulesWithOrigins(readOrigins func() (Origins, error), readRules func()) (Origins, error) {
 	before, err := readOrigins()
 	var seen []OriginRule
@@ -72,7 +78,8 @@ func rulesMirroredFromHere(o Origins) map[metadata.SecurityRecord]bool {
 	return fromHere
 }
 
-// planOrigins adds to the mirror's own rules, and works out the withheld rules, for one kind.
+// planOrigins extends the mirror's managed rules and determines the withheld rules, for either ACLs
+// or quotas.
 func (p *accessPlanner) planOrigins(k ruleKind) {
 	adopting := k.adopting && k.known
 	own := func(r metadata.SecurityRecord) {
@@ -123,16 +130,17 @@ func (p *accessPlanner) planOrigins(k ruleKind) {
 	}
 }
 
-// namesLocalTopic reports whether a rule is about one topic that is not the mirror's. An earlier
-// mirror may have moved that topic here, so its ACLs must outlive a clean-up at the source.
+// namesLocalTopic reports whether a rule applies to a single topic that does not belong to the
+// mirror. An earlier mirror may have migrated that topic to this cluster, so its ACLs must survive
+// a cleanup at the source.
 func (p *accessPlanner) namesLocalTopic(r metadata.SecurityRecord) bool {
 	a, ok := r.(metadata.ACL)
 	return ok && !isWide(acl.Binding(a)) && p.filter.coversLocalTopic(acl.Binding(a))
 }
 
-// noteLocalOnlyRules lists the rules of this cluster that the source of adopted topics lacks, and that
-// stay because the source never had them. That includes a wide ACL whose narrowed copy was revoked
-// at the source, since it also applies to other topics or groups here.
+// noteLocalOnlyRules reports the local rules that the source of adopted topics does not have, and
+// that are kept because the source never had them. This includes a wide ACL whose narrowed copy was
+// revoked at the source, because the wide ACL also applies to other local topics or groups.
 func (p *accessPlanner) noteLocalOnlyRules() {
 	const onlyHere = "exists only in this cluster, and is kept"
 	note := func(r metadata.SecurityRecord, text string) {

@@ -116,13 +116,14 @@ var someRules = []metadata.SecurityRecord{
 	readRule(acl.Allow, "a", acl.Group, "g"), rateOf("a", 1), rateOf("b", 2),
 }
 
-// failoverModel models a live site and its standby. The standby must have exactly the live site's rules,
-// except for those that it changed itself before it was lost, which its mirror must list.
+// failoverModel models an active site and its standby. The standby must have exactly the active
+// site's rules, except for those that it changed itself before it was lost, which its mirror must
+// report.
 type failoverModel struct {
 	*testing.T
 	random        *rand.Rand
 	live, standby *accessSite
-	// grantedLate and revokedLate are the standby's changes that never reached the live site.
+	// grantedLate and revokedLate are the standby's changes that never reached the active site.
 	grantedLate, revokedLate map[metadata.SecurityRecord]bool
 }
 
@@ -154,7 +155,7 @@ func (w *failoverModel) pollAndCheck() {
 }
 
 func (w *failoverModel) switchSites() {
-	if w.random.IntN(2) == 0 { // the live site is lost with changes that were not copied
+	if w.random.IntN(2) == 0 { // the active site is lost with changes that were not copied
 		w.changeRules()
 	}
 	// A rule that the lost site had once copied from the other one follows that site again.
@@ -374,8 +375,9 @@ func (s *accessSite) withMirror(name string, do func()) {
 	s.name = "m"
 }
 
-// While the east site's topics return, it has two mirrors of the west site, and either may copy a
-// rule. Its revocation must hold at both sites, whenever it comes and whenever the mirrors poll.
+// While the east site's topics fail back, it has two mirrors of the west site, and either may copy
+// a rule. A revocation must take effect at both sites, whenever it happens and whenever the mirrors
+// poll.
 func TestRuleCopiedByFailbackStillFollowsItsOriginalSite(t *testing.T) {
 	for seed := range uint64(500) {
 		random := rand.New(rand.NewPCG(seed, 0))
@@ -401,7 +403,7 @@ func TestRuleCopiedByFailbackStillFollowsItsOriginalSite(t *testing.T) {
 			func() { west.createMirror(true) },
 			func() { west.poll() },
 		}
-		if random.IntN(2) == 0 { // the mirror of the return is deleted last
+		if random.IntN(2) == 0 { // the failback mirror is deleted last
 			steps = append(slices.Concat(steps[:3], steps[4:]), steps[3])
 		}
 		revoke := func() { west.revoke(someRules...) }

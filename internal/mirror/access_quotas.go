@@ -9,15 +9,15 @@ import (
 	"github.com/karstlog/karst/internal/security/quota"
 )
 
-// This file plans a mirror's quotas. A quota limits a client whichever topics it uses. So a mirror
-// with a filter copies only the quotas of users whom its ACLs name, and who have no other
-// permission here.
+// This file plans a mirror's quotas. A quota throttles a client regardless of which topics it uses.
+// A mirror with a filter therefore copies only the quotas of users who appear in its ACLs and have
+// no other local permission.
 
 // quotaKey returns a quota without its value.
 func quotaKey(q metadata.Quota) metadata.Quota { return metadata.Quota{Entity: q.Entity, Key: q.Key} }
 
-// findQuotaUsers leaves in p.allowed the principals whose quotas are within the mirror's reach. The
-// ACLs must have been planned.
+// findQuotaUsers reduces p.allowed to the principals whose quotas are in the mirror's scope. The
+// ACLs must have been planned first.
 func (p *accessPlanner) findQuotaUsers() {
 	for _, b := range FilterACLs(p.managed.list) {
 		if b.Permission == acl.Allow {

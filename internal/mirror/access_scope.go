@@ -14,12 +14,12 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Whoever mirrors one topic of a partner's cluster does not expect that cluster to decide who reads
-// the other topics here. So a mirror with a filter for topics or groups copies a rule as it is only
-// if the rule reaches nothing but what the mirror copies. A wider ACL is narrowed to one literal
-// ACL for each mirrored topic or group that it covers. A mirror of everything copies all rules. So
-// does a mirror that has the setting acls.include, for the names that it selects: the user has
-// asked for those.
+// An operator who mirrors one topic from a partner's cluster does not expect that cluster to
+// control access to the other local topics. A mirror with a topic or group filter therefore copies
+// a rule unchanged only if the rule applies to nothing but mirrored resources. A wider ACL is
+// narrowed to one literal ACL for each mirrored topic or group that it covers. A mirror without
+// filters copies all rules. So does a mirror with the setting acls.include, for the names that the
+// setting selects, because the user has requested those explicitly.
 
 // AccessScope is what this cluster knows, besides its own rules, when it plans a mirror's ACLs and
 // quotas. A client that only compares two clusters needs to set only the first three fields.
@@ -30,8 +30,8 @@ type AccessScope struct {
 	SuperUsers  []string // the principals in super.users
 
 	Past metadata.MirrorHistory // what deleted mirrors of the same source had copied
-	// Adopted says that the mirror has adopted topics. The other two fields say that it has not yet
-	// compared its ACLs, or its quotas, with the source's since then.
+	// Adopted indicates that the mirror has adopted topics. AdoptACLs and AdoptQuotas indicate that
+	// it has not compared its ACLs or its quotas with the source's since the adoption.
 	Adopted, AdoptACLs, AdoptQuotas bool
 }
 
@@ -78,8 +78,8 @@ func (s AccessScope) with(im *metadata.Image, sourceID string, topics []string) 
 
 func sortedNames(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
 
-// NarrowsAccess reports whether a mirror with these settings copies only the ACLs that reach
-// nothing but its topics and groups.
+// NarrowsAccess reports whether a mirror with these settings copies only the ACLs that apply
+// exclusively to its topics and groups.
 func NarrowsAccess(values map[string]string) bool {
 	return hasFilter(values) && len(SplitPatterns(values[ACLsInclude])) == 0
 }
@@ -98,13 +98,14 @@ func includesAll(list string) bool {
 	return len(patterns) == 0 || slices.Contains(patterns, ".*")
 }
 
-// ruleFilter says which rules a mirror may copy.
+// ruleFilter selects the ACLs and quotas that a mirror may copy.
 type ruleFilter struct {
 	settings  Settings
 	narrows   bool
 	allQuotas bool
-	// namedGroups says that the mirror may copy the ACLs of every group that its filter selects.
-	// Otherwise that filter only has its default, and a group counts if it reads a mirrored topic.
+	// namedGroups indicates that the mirror may copy the ACLs of every group that its group filter
+	// selects. Otherwise that filter has its default value, and a group is in scope only if it
+	// consumes a mirrored topic.
 	namedGroups bool
 
 	topics, localTopics, groups  []string // sorted
@@ -122,7 +123,7 @@ func newRuleFilter(m *metadata.Mirror, scope AccessScope) ruleFilter {
 		topicPrefixes: newPrefixFilter(values, TopicsInclude, TopicsExclude),
 		groupPrefixes: newPrefixFilter(values, GroupsInclude, GroupsExclude),
 	}
-	// Kafka treats quotas as settings of the cluster resource, so that is the name to ask for.
+	// Kafka treats quotas as settings of the cluster resource, so the filter must match that name.
 	r.allQuotas = !hasFilter(values) || !r.narrows && settings.ACLs.Match(acl.ClusterName)
 	// A group keeps its copied ACLs while the source does not list it, or its offsets have expired.
 	groups := slices.Clone(scope.Groups)
@@ -138,7 +139,7 @@ func newRuleFilter(m *metadata.Mirror, scope AccessScope) ruleFilter {
 // isWide reports whether an ACL can cover more than one name.
 func isWide(b acl.Binding) bool { return b.Pattern != acl.Literal || b.Name == acl.Wildcard }
 
-// inScope reports whether the mirror may copy an ACL as it is.
+// inScope reports whether the mirror may copy an ACL unchanged.
 func (r ruleFilter) inScope(b acl.Binding) bool {
 	return r.settings.ACLs.Match(b.Name) && (!r.narrows || r.selects(b) && !r.coversLocalTopic(b))
 }
@@ -181,7 +182,7 @@ func (r ruleFilter) narrowed(b acl.Binding) (literal []acl.Binding) {
 	return literal
 }
 
-// covered returns those of the sorted names that an ACL's pattern includes.
+// covered returns the subset of the sorted names that an ACL's pattern matches.
 func covered(b acl.Binding, names []string) []string {
 	if b.Pattern == acl.Literal && b.Name == acl.Wildcard {
 		return names
@@ -194,8 +195,8 @@ func covered(b acl.Binding, names []string) []string {
 	return names[from:to]
 }
 
-// prefixFilter tells whether a filter selects every name with a prefix. It understands only
-// patterns such as `shop\..*`, and says no if it cannot be sure.
+// prefixFilter determines whether a filter selects every name with a given prefix. It understands
+// only patterns such as `shop\..*`, and reports false if it cannot be sure.
 type prefixFilter struct {
 	included []string // every name with one of these prefixes is included
 	excluded []string // every excluded name has one of these prefixes
@@ -214,7 +215,7 @@ func newPrefixFilter(values map[string]string, include, exclude string) (f prefi
 	return f
 }
 
-// literalPrefix returns a text with which every match of a pattern begins.
+// literalPrefix returns a string with which every match of a pattern begins.
 func literalPrefix(p string) string {
 	compiled, err := lazyregexp.CompileBounded(p)
 	if err != nil {
@@ -230,16 +231,17 @@ func (f prefixFilter) selectsAll(prefix string) bool {
 	return slices.ContainsFunc(f.included, begins) && !slices.ContainsFunc(f.excluded, mayMatch)
 }
 
-// WideACLs returns the ACLs that a mirror has made although they reach more than its topics and
-// groups. An earlier release has copied them, or the filters or the local topics have changed
-// since. Allow rules come first, so that deleting the ACLs in this order opens nothing.
+// WideACLs returns the ACLs that a mirror has created although they apply to more than its topics
+// and groups. Either an earlier release copied them, or the filters or the local topics have
+// changed since. Allow rules come first, so that deleting the ACLs in this order never widens
+// access.
 func WideACLs(im *metadata.Image, m *metadata.Mirror) (acls []kctlmsg.MirrorACL) {
 	if len(m.Managed) == 0 || !NarrowsAccess(m.Settings) {
 		return nil
 	}
 	r := newRuleFilter(m, AccessScopeOf(im, m))
 	wide := slices.DeleteFunc(FilterACLs(m.Managed), func(b acl.Binding) bool {
-		// After the copy has ended, the applications create their new topics here.
+		// After mirroring has ended, the applications create their new topics in this cluster.
 		movedHere := m.State.Ended() && b.Pattern == acl.Prefixed
 		return !im.Security().ACLs.Has(b) || r.selects(b) && (movedHere || !r.coversLocalTopic(b))
 	})
@@ -253,7 +255,7 @@ func WideACLs(im *metadata.Image, m *metadata.Mirror) (acls []kctlmsg.MirrorACL)
 	return acls
 }
 
-// remainingAccess returns the notes with which the deletion of a mirror says which rules stay.
+// remainingAccess returns the notes that list the rules which remain after the mirror is deleted.
 func (t Target) remainingAccess() (notes []kctlmsg.MirrorNote) {
 	acls, quotas := 0, 0
 	for _, r := range t.Mirror.Managed {

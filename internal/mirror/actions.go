@@ -12,34 +12,36 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// This file decides the requests that change a mirror: pause, resume, alter, cut-over, cancel,
-// failover, recover and delete. Each is decided on one image and yields one command, which changes
-// the mirror and its partitions together or not at all. The command applies only if the mirror has
-// not changed since that image, so any broker can serve a request. A dry run is the same decision
-// without the command. A request may be repeated, as after a lost answer: a topic that is already
-// in the requested state is left alone.
+// This file decides the requests that change a mirror: pause, resume, alter, cutover, cancel,
+// failover, recover and delete. Each request is decided against one metadata image and yields one
+// command, which changes the mirror and its partitions atomically. The command applies only if the
+// mirror has not changed since that image, so any broker can serve a request. A dry run makes the
+// same decision without proposing the command. Requests are idempotent, so a client can retry after
+// a lost response: a topic that is already in the requested state is not changed.
 
-// Target is a mirror together with those of its topics that a request is about.
+// Target is the subject of a request: a mirror, and those of its topics to which the request
+// applies.
 type Target struct {
 	Image       *metadata.Image
 	Mirror      *metadata.Mirror
 	Topics      []*metadata.MirrorTopic
-	WholeMirror bool // the request named no topics, so it is about the whole mirror
-	// Defaults are the settings of this cluster's brokers. If they are nil, the end of a copy keeps
-	// all inherited values.
+	WholeMirror bool // the request specified no topics
+	// Defaults are the settings of this cluster's brokers. If Defaults is nil, a topic keeps all
+	// inherited values when its mirroring ends.
 	Defaults *config.Layers
 
 	settings Settings // the mirror's filters; only ResolveTarget sets them
 }
 
-// Action is the result of deciding a request: the change to propose, and the answer for the user.
+// Action is the result of deciding a request: the change to propose, and the response for the user.
 type Action struct {
 	Change   metadata.AlterMirror
 	Response kctlmsg.ChangeMirrorResponse
-	// ToReplace lists the local topics that a recovery must delete, because the source has another
-	// topic of that name now. Deleting a topic cannot be part of Change.
+	// ToReplace lists the local topics that a recovery must delete, because the source now has a
+	// different topic with the same name. Deleting a topic cannot be part of Change.
 	ToReplace []*metadata.Topic
-	// Truncations are what a recovery needs before it can make its change.
+	// Truncations are the archive truncations that must complete before a recovery can make its
+	// change.
 	Truncations []Truncation
 }
 
@@ -101,9 +103,8 @@ func TopicNames(topics []*metadata.MirrorTopic) []string {
 	return names
 }
 
-// setState puts topics into a state, and clears what an earlier cut-over or failover has stored
-// about them. Only the note that a topic is frozen stays, until the controller has lifted the
-// freeze.
+// setState puts topics into a state, and clears what an earlier cutover or failover has stored
+// about them. Only the Frozen flag remains, until the controller has unfrozen the topic.
 func (t Target) setState(topics []*metadata.MirrorTopic, state metadata.MirrorState) Action {
 	c := EditTopics(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) { resetTopicState(mt, state) })
 	return Action{Change: c, Response: kctlmsg.ChangeMirrorResponse{Topics: TopicNames(topics)}}
@@ -125,7 +126,7 @@ func (t Target) rejectDuringCutover() error {
 	return nil
 }
 
-// Pause stops the copying. The topics stay read-only.
+// Pause suspends mirroring. The topics remain read-only.
 func (t Target) Pause() (Action, error) {
 	if err := t.rejectDuringCutover(); err != nil {
 		return Action{}, err
@@ -140,9 +141,9 @@ func (t Target) Pause() (Action, error) {
 	return a, nil
 }
 
-// Resume continues the copying after Pause. If a topic's copy has ended and the topic was then
-// deleted here, as after a rehearsal, Resume copies it again. A topic whose copy has ended and that
-// still exists is left alone, because clients may be using it.
+// Resume continues mirroring after Pause. If a topic's mirroring has ended and the topic was then
+// deleted locally, as after a failover drill, Resume mirrors it again. A topic whose mirroring has
+// ended and that still exists is not changed, because clients may be using it.
 func (t Target) Resume() (Action, error) {
 	a := t.setState(t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		return (mt.State == metadata.MirrorPaused || mt.State.Ended() && t.isDeletedLocally(mt)) &&
@@ -190,7 +191,7 @@ func (t Target) Alter(values map[string]string) (Action, error) {
 	return a, nil
 }
 
-// noteIneffectiveFilters says where new filters have no effect, because the copy has ended.
+// noteIneffectiveFilters adds a note if new filters have no effect because mirroring has ended.
 func (t Target) noteIneffectiveFilters(a *Action, values map[string]string) {
 	changes := func(name string) bool { return values[name] != t.Mirror.Settings[name] }
 	switch ended := len(t.Topics) - len(t.topicsNotEnded()); {
@@ -202,8 +203,8 @@ func (t Target) noteIneffectiveFilters(a *Action, values map[string]string) {
 	}
 }
 
-// StartCutover starts a cut-over: it stores the deadline, whether to freeze the source, and which
-// deletions to apply. The controller then waits for the source to stop growing, and ends the copy.
+// StartCutover stores the deadline of a cutover, whether to freeze the source, and which deletions
+// to apply. The controller then waits for the source to stop growing, and ends mirroring.
 func (t Target) StartCutover(deadline time.Time, freeze bool, deletions metadata.CutoverDeletions) (Action, error) {
 	topics := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		return mt.State.IsFetching() || mt.State == metadata.MirrorPaused && !t.isDeletedLocally(mt)
@@ -252,7 +253,7 @@ func (t Target) StartCutover(deadline time.Time, freeze bool, deletions metadata
 	return a, nil
 }
 
-// CancelCutover gives up a cut-over that is still waiting. Its topics are mirrored as before.
+// CancelCutover abandons a cutover that is still waiting. Its topics are mirrored as before.
 func (t Target) CancelCutover() Action {
 	a := t.setState(t.topicsInState(metadata.MirrorStopping), metadata.MirrorMirroring)
 	if t.Mirror.State == metadata.MirrorStopping && len(a.Response.Topics) > 0 {
@@ -261,8 +262,9 @@ func (t Target) CancelCutover() Action {
 	return a
 }
 
-// Failover ends the copy at once, without the source. Deletions that are waiting for the delete
-// delay are dropped, because a mistaken deletion may be the reason for the failover.
+// Failover ends mirroring immediately, without contacting the source. Deletions that are waiting
+// for the delete delay are cancelled, because an accidental deletion may be the reason for the
+// failover.
 func (t Target) Failover(now time.Time, progress ProgressMap) Action {
 	a := Action{Change: t.endMirroring(t.topicsNotEnded(), now, nil)}
 	for i, mt := range a.Change.Put {
@@ -279,14 +281,14 @@ func (t Target) Failover(now time.Time, progress ProgressMap) Action {
 	return a
 }
 
-// hasOtherCutover reports whether a cut-over is under way for topics outside the target.
+// hasOtherCutover reports whether a cutover is in progress for topics outside the target.
 func (t Target) hasOtherCutover() bool {
 	all := Target{Topics: slices.Collect(t.Mirror.Topics())}
 	return len(all.topicsInState(metadata.MirrorStopping)) > len(t.topicsInState(metadata.MirrorStopping))
 }
 
-// endMirroring returns the change that ends the copy of topics. ends has the source's end offsets at a
-// cut-over, and is nil for a failover.
+// endMirroring returns the change that ends the mirroring of topics. ends has the source's end
+// offsets for a cutover, and is nil for a failover.
 func (t Target) endMirroring(topics []*metadata.MirrorTopic, now time.Time, ends map[string][]SourceEnd,
 ) metadata.AlterMirror {
 	var steps []metadata.IngestChange
@@ -310,8 +312,8 @@ func (t Target) ownsLocalTopic(mt *metadata.MirrorTopic) bool {
 	return exists && ownedBy(topic, t.Mirror.Name)
 }
 
-// Delete removes a mirror whose copies have all ended. The topics, ACLs and quotas that it has
-// created stay. lifted are the topics that the source shows as no longer frozen.
+// Delete removes a mirror after mirroring has ended for all its topics. The topics, ACLs and quotas
+// that it has created remain. lifted lists the topics that the source reports as no longer frozen.
 func (t Target) Delete(lifted ...string) (Action, error) {
 	if !t.WholeMirror {
 		return Action{}, badRequest("a mirror can only be deleted as a whole, not per topic")

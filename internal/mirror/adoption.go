@@ -11,15 +11,16 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// On the return from a standby site, the mirror finds its topics here already, and adopts them. An
-// adopted topic is no fresh copy: each side may have records that the other lacks, and neither may
-// lose them. So the topic keeps its records below the source's log start, and a retention that is
-// longer than the source's. Older records that only the source has are left to a recovery. If the
-// source has deleted its copy of the topic while it was live, the topic is adopted as failed, so
-// that it does not come back to life unless the user decides so.
+// During a failback from a standby cluster, the mirror's topics already exist locally, and the
+// mirror adopts them. Unlike with a new mirror topic, each side may have records that the other
+// does not have, and neither side may lose them. An adopted topic therefore keeps its records below
+// the source's log start offset, and keeps a retention that is longer than the source's. Older
+// records that only the source has are fetched only by a recovery. If the topic was deleted at the
+// source while that site was active, it is adopted in the failed state, so that it does not
+// reappear unless the user decides so.
 
-// adopt turns an existing local topic into a copy. One of the two topics must once have been copied
-// from the other.
+// adopt turns an existing local topic into a mirror topic. One of the two topics must previously
+// have been mirrored from the other.
 func (d *differ) adopt(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topic) error {
 	mirrorID, copied := d.mirrorTopicAtSource(t)
 	switch now := metadata.IngestOf(t); {
@@ -70,22 +71,24 @@ func (d *differ) beginIngest(mt metadata.MirrorTopic, t *metadata.Topic, source 
 	return mt
 }
 
-// mirrorTopicAtSource returns the id that the source's copy of a local topic has or had, if the source
-// says that it has made one and has opened it for clients.
+// mirrorTopicAtSource returns the current or former id of the source's mirror topic of t. It
+// returns true only if the source reports that it has mirrored t and has since made its own topic
+// writable.
 func (d *differ) mirrorTopicAtSource(t *metadata.Topic) (uuid.UUID, bool) {
 	o, ok := d.Origins.Topic(t.Name)
 	id, err := uuid.Parse(o.ID)
 	return id, ok && err == nil && !o.Running && o.SourceID == t.ID.String()
 }
 
-// wasMirroredFrom reports whether an earlier mirror has copied the local topic from the source's. The
-// ids of the two differ if an earlier release has recovered the copy of a replaced topic.
+// wasMirroredFrom reports whether an earlier mirror copied the local topic from the source's topic.
+// The two topics have different ids if an earlier release recovered the mirror topic after the
+// source topic was recreated.
 func (d *differ) wasMirroredFrom(t *metadata.Topic, s *SourceTopic) bool {
 	o, _ := d.own.Topic(t.Name)
 	return !s.ID.IsZero() && o.ID == t.ID.String() && o.SourceID == s.ID.String()
 }
 
-// adoptDeleted adopts the local topics whose copies the source has deleted.
+// adoptDeleted adopts the local topics that the source had mirrored and has since deleted.
 func (d *differ) adoptDeleted() {
 	for _, o := range d.Origins.Topics {
 		t, exists := d.View.Image.Topic(o.Name)
@@ -127,8 +130,8 @@ func UncheckedAdoptions(m *metadata.Mirror) []*metadata.MirrorTopic {
 	})
 }
 
-// CheckAdoptions returns the change that forgets the forks of the adopted topics whose partitions
-// are all known to agree with the source.
+// CheckAdoptions returns the change that marks adopted topics as checked, and clears their stored
+// forks, once all their partitions are known to match the source.
 func (t Target) CheckAdoptions(progress ProgressMap) metadata.AlterMirror {
 	checked := slices.DeleteFunc(UncheckedAdoptions(t.Mirror), func(mt *metadata.MirrorTopic) bool {
 		local, exists := t.Image.TopicByID(mt.ID)

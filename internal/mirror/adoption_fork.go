@@ -7,23 +7,25 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Two logs fork where a copy ends, because both sites can take writes from then on. Leader epochs
-// show that offset only while the site that took over has records below it: an epoch that was
-// trimmed away seems to end at the log start. So a cut-over and a failover store the offset, a
-// cluster reports it with its origins, and an adoption gives it to the partitions' leaders.
+// A fork is the offset at which mirroring ended. The two logs may diverge there, because both sites
+// accept writes from then on. Leader epochs reveal that offset only while the site that took over
+// still has records below it: an epoch that has been trimmed away appears to end at the log start
+// offset. A cutover or failover therefore stores the offset, the cluster reports it with its
+// origins, and an adoption passes it to the partition leaders.
 
 // endAt returns a partition's entry in a result of copiedTo.
 func endAt(ends []int64, partition int) int64 {
 	switch {
 	case len(ends) == 0:
 		return unknownEnd
-	case partition >= len(ends): // it was added since
+	case partition >= len(ends): // the partition was added later
 		return 0
 	}
 	return ends[partition]
 }
 
-// failoverEnds returns what a failover stores for copiedTo.
+// failoverEnds returns the partition states that a failover stores, from which copiedTo later reads
+// the end offsets.
 func (t Target) failoverEnds(topic string, progress ProgressMap) (ends []metadata.MirrorPartition) {
 	mt, _ := t.Mirror.Topic(topic)
 	local, exists := t.Image.TopicByID(mt.ID)
@@ -37,8 +39,9 @@ func (t Target) failoverEnds(topic string, progress ProgressMap) (ends []metadat
 	return ends
 }
 
-// forks returns the forks of a topic that is being adopted, and warns if it lacks one that it
-// needs. It needs none if the local copy has ended last, because the local epochs then show it.
+// forks returns the forks of a topic that is being adopted, and warns if a required one is unknown.
+// No fork is required if the local topic was the last of the two to be a mirror topic, because the
+// local leader epochs then show where the logs diverge.
 func (d *differ) forks(s *SourceTopic, t *metadata.Topic) []metadata.DivergencePoint {
 	var ends []int64
 	if id, copied := d.mirrorTopicAtSource(t); copied && id == s.ID {

@@ -11,11 +11,12 @@ import (
 )
 
 // An adopted topic keeps its own settings, and those may be the very mistake from which the standby
-// has saved the records. Equal end offsets do not show that. So a cut-over names each topic that
-// keeps less than its source, and needs the user's consent if that may have cost records already.
+// has saved the records. Equal end offsets do not reveal that. A cutover therefore reports each
+// topic that retains less than its source, and requires the user's confirmation if records may
+// already have been lost.
 
-// CheckAdoptedRetention names the adopted topics that keep fewer records than the source. The error says that
-// the user's choice does not cover that.
+// CheckAdoptedRetention returns a note for each adopted topic that retains fewer records than the
+// source. It also returns an error if the user's choice does not confirm a possible loss.
 func (t Target) CheckAdoptedRetention(choice kctlmsg.DeletionsChoice, progress ProgressMap,
 ) (notes []kctlmsg.MirrorNote, _ error) {
 	var unconfirmed []string
@@ -44,7 +45,7 @@ func (t Target) CheckAdoptedRetention(choice kctlmsg.DeletionsChoice, progress P
 				"must be copied again before the cutover: save any records that exist only in this cluster, then "+
 				"run `kctl topic delete %[1]s` against this cluster",
 				humanize.ShellQuote(mt.Name), humanize.ShellQuote(t.Mirror.Name))
-			loses = choice != kctlmsg.DeleteNothing // no setting ends this doubt, and one choice excludes the other
+			loses = choice != kctlmsg.DeleteNothing // no setting can fix this, and --yes excludes --keep-records
 		default:
 			continue
 		}
@@ -69,8 +70,8 @@ func (t Target) layersOf(mt *metadata.MirrorTopic) (local config.Layers) {
 	return local
 }
 
-// stricterSettings returns the local settings that delete what the declined ones keep, and the
-// flags of `kctl topic alter` that set the declined ones.
+// stricterSettings returns the local settings that delete records which the source's declined
+// values would retain, and the flags of `kctl topic alter` that set the declined values.
 func stricterSettings(declined []metadata.PendingSetting, local config.Layers) (kept, flags []string) {
 	policy, _ := local.TopicValue(cleanupPolicy)
 	for _, s := range declined { // cleanup.policy sorts before retention.*

@@ -7,8 +7,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// failedBackPrimary returns a main site that has adopted the topic a. Its change mistake was pending at the
-// failover. Then the standby got the change late, and the main site the change corrected.
+// failedBackPrimary returns a primary cluster that has adopted the topic a. The setting change in
+// mistake was pending at the failover. Afterwards, late was applied on the standby, and corrected
+// on the primary.
 func failedBackPrimary(t *testing.T, first, mistake, late, corrected string) *fakeCluster {
 	main, standby := twoSites(t, first)
 	standby.mirrorFrom(main, "")

@@ -34,7 +34,7 @@ func TestAdoptedTopicKeepsItsLongerRetentionUntilTheSourceLowersIt(t *testing.T)
 	}
 	after("500")
 	c.wantSettings("a", "retention.ms=-1", "retention.bytes=900")
-	c.wantSettings("b", "cleanup.policy=delete", "retention.ms=-1") // its records were kept for ever
+	c.wantSettings("b", "cleanup.policy=delete", "retention.ms=-1") // its records were retained indefinitely
 	after("600")
 	c.wantSettings("a", "retention.ms=-1")
 	after("550")

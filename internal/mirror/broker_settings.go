@@ -12,13 +12,14 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A mirror copies no settings of brokers, since each cluster has its own operator. Most differences
-// are harmless, and a list of them all would hide the few that are not. So the preview names only
-// those with which this cluster keeps less than the source, or refuses what the source takes.
+// A mirror does not copy broker settings, because each cluster has its own operator. Most
+// differences are harmless, and a list of all of them would hide the few that matter. The preview
+// therefore reports only the settings with which this cluster retains less than the source, or
+// rejects what the source accepts.
 
-// weakerTopics has the names of the copies that promise clients less than their sources, or have
-// only the nearest value, by a text about the setting. One default can cause that for thousands, so
-// they share a note.
+// weakerTopics maps the description of a setting to the mirror topics that, because of it, give
+// weaker guarantees than their source topics or have only the nearest valid value. A single default
+// can affect thousands of topics, so they share one note.
 type weakerTopics map[string][]string
 
 func (w weakerTopics) add(s *SourceTopic, names Filter, local config.Layers) {
@@ -54,8 +55,8 @@ func weakerText(name, here, there, harm string) string {
 	return fmt.Sprintf("%s=%s in this cluster (%s on the source), so %s", name, here, there, harm)
 }
 
-// RiskyBrokerSettings returns a warning for each setting of this cluster's brokers that can lose
-// something which the source's value keeps.
+// RiskyBrokerSettings returns a warning for each local broker setting that can lose data which the
+// source's value would retain.
 func RiskyBrokerSettings(source map[string]SourceSetting, local config.Layers) (notes []kctlmsg.MirrorNote) {
 	warn := func(name, here, there, harm string) {
 		text := "the brokers have " + weakerText(name, here, there, harm)

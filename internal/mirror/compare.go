@@ -13,13 +13,14 @@ import (
 )
 
 // `kctl mirror verify` reads the source's settings, ACLs and quotas, and a broker compares them
-// with this cluster's. Demanding equality would report all that a mirror leaves out on purpose, and
-// kctl cannot see what the mirror remembers. So the comparison plans a poll and does not apply it:
-// what the poll would change is a difference, and what else is unequal is a note. Once a copy has
-// ended, clients may change anything here, so nothing is a difference any more.
+// with this cluster's. Requiring equality would report everything that a mirror omits
+// intentionally, and kctl cannot see the mirror's stored state. The comparison therefore plans a
+// poll without applying it: whatever the poll would change is a difference, and any other
+// inequality is only a note. After mirroring has ended, clients may change anything locally, so
+// nothing counts as a difference any more.
 
-// Compare returns the findings about the parts of the source that q has. It ignores p.Source.
-// superUsers is AccessScope.SuperUsers.
+// Compare compares the parts of the source that q contains with this cluster, and returns the
+// results. It ignores p.Source. superUsers is AccessScope.SuperUsers.
 func (p Poll) Compare(q kctlmsg.CompareRequest, superUsers []string) (found []kctlmsg.MirrorFinding) {
 	for _, t := range q.Topics {
 		for _, f := range p.compareSettings(t) {
@@ -93,7 +94,8 @@ func (p Poll) compareGroupSettings(g kctlmsg.SourceGroupSettings) (found []kctlm
 	return found
 }
 
-// unappliedKind returns the kind of finding about a change that the whole mirror has not made.
+// unappliedKind returns the kind of finding for a change at the source that the mirror has not
+// applied. It depends on the state of the whole mirror.
 func (p Poll) unappliedKind() kctlmsg.FindingKind {
 	if p.Mirror.State.Ended() {
 		return kctlmsg.FindingChanged
@@ -129,7 +131,7 @@ func (p Poll) compareAccess(q kctlmsg.CompareRequest, superUsers []string) (foun
 			ruleWithValue(r)))
 	}
 	for _, r := range plan.Managed {
-		if atSource.has[r] && !managed.has[r] && !hasRule(here, r) { // it was revoked after its topic's cut-over
+		if atSource.has[r] && !managed.has[r] && !hasRule(here, r) { // revoked after its topic's cutover
 			found = append(found, kctlmsg.FindingChanged.Finding("%s exists on the source, but not in this cluster",
 				ruleWithValue(r)))
 		}
@@ -139,14 +141,14 @@ func (p Poll) compareAccess(q kctlmsg.CompareRequest, superUsers []string) (foun
 		found = append(found, kctlmsg.FindingIntended.Finding("%s", text))
 	}
 	for _, r := range localRules(here, q) {
-		if !scope.Adopted && !atSource.has[r] && !managed.has[r] { // after an adoption, the plan names these
+		if !scope.Adopted && !atSource.has[r] && !managed.has[r] { // after an adoption, the plan reports these
 			found = append(found, kctlmsg.FindingIntended.Finding("%s exists only in this cluster", ruleWithValue(r)))
 		}
 	}
 	return found
 }
 
-// EncodeRule returns an ACL or a quota as kctlmsg.CompareRequest carries it.
+// EncodeRule converts an ACL or a quota to the form that kctlmsg.CompareRequest uses.
 func EncodeRule(r metadata.SecurityRecord) kctlmsg.OriginRule {
 	return OriginRule{SecurityRecord: r}.Encode()
 }
@@ -173,5 +175,6 @@ func ruleWithValue(r metadata.SecurityRecord) string {
 	return "the " + describeRule(r)
 }
 
-// IsGapFiller reports whether a mirror has put the batch in place of offsets that it could not copy.
+// IsGapFiller reports whether b is an empty batch that a mirror has written in place of offsets
+// that it could not copy.
 func IsGapFiller(b batch.Batch) bool { return b.IsFiller() }

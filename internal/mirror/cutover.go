@@ -11,22 +11,25 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A cut-over is the planned end of a copy, after which clients write to this cluster. It must lose
-// no record, so it ends the copy only when the source has stopped growing and the copy has all of
-// it; otherwise it waits, and gives up at its deadline. Equal end offsets at one moment would not
-// prove that, because a producer may still be running. So the source's ends must not move for
-// QuietPeriod, no transaction may be open there, and the copy must be on the disks here. The request
-// for a cut-over is stored in the image. What the controller has seen of the source is not stored,
-// so a new controller observes the source from the beginning.
+// A cutover is the planned end of mirroring, after which clients write to this cluster. It must not
+// lose any record, so it ends mirroring only when the source has stopped growing and the mirror
+// topics have all its records. Otherwise it waits, and times out at its deadline. Equal end offsets
+// at one moment are not sufficient, because a producer may still be running. The source's end
+// offsets must therefore stay unchanged for QuietPeriod, no transaction may be open at the source,
+// and the copied records must have been synced to the local disks.
+//
+// The cutover request is stored in the image. The controller's observations of the source are not
+// stored, so a new controller starts observing from the beginning.
 
 const (
-	// QuietPeriod is how long the source's end offsets must stay the same before a cut-over goes on.
+	// QuietPeriod is how long the source's end offsets must stay unchanged before a cutover
+	// proceeds.
 	QuietPeriod = 2 * time.Second
-	// FreezePropagationDelay is how long a cut-over waits after one source broker reports that writes are
-	// blocked, so that the setting reaches the source's other brokers too.
+	// FreezePropagationDelay is how long a cutover waits after one source broker reports that
+	// writes are blocked, so that the setting also reaches the source's other brokers.
 	FreezePropagationDelay = 500 * time.Millisecond
-	// LateWriteWindow is how long after a cut-over the controller checks the source for records that a
-	// forgotten producer has written there.
+	// LateWriteWindow is how long after a cutover the controller checks the source for late writes,
+	// which come from producers that were not migrated.
 	LateWriteWindow = 24 * time.Hour
 )
 
@@ -36,8 +39,8 @@ type TopicPartition struct {
 	Partition int32
 }
 
-// ProgressMap has each partition's progress as its local leader reported it. A partition is missing
-// if its leader did not answer.
+// ProgressMap has each partition's progress as its local leader reported it. A partition is absent
+// if its leader did not respond.
 type ProgressMap map[TopicPartition]Progress
 
 // SourceEnd has the log start, the end offsets and the leader epoch of a partition at the source.
@@ -52,8 +55,8 @@ type SourceEnd struct {
 	Epoch int32
 }
 
-// CutoverChecker remembers since when the end offset of each partition at the source has stayed the
-// same. The zero value is ready to use.
+// CutoverChecker decides whether a cutover may complete. Between checks, it tracks how long the end
+// offset of each source partition has been unchanged. The zero value is ready to use.
 type CutoverChecker struct {
 	seen map[TopicPartition]unchangedEndOffset
 }
@@ -77,8 +80,8 @@ func (s *CutoverChecker) unchangedFor(at TopicPartition, offset int64, observed 
 	return observed.RequestedAt.Sub(last.since)
 }
 
-// CutoverInput is one observation of both clusters: the source's end offsets and the local leaders'
-// reports.
+// CutoverInput is one observation of both clusters for a CutoverChecker: the source's end offsets
+// and the local leaders' reports.
 type CutoverInput struct {
 	// The source's end offsets were read at some moment between RequestedAt and RespondedAt.
 	RequestedAt, RespondedAt time.Time
@@ -87,16 +90,16 @@ type CutoverInput struct {
 	BrokerReports
 }
 
-// Readiness says whether a cut-over may go on.
+// Readiness is the result of checking whether a cutover may proceed.
 type Readiness struct {
-	Waiting []kctlmsg.MirrorNote // empty if the source has stopped growing and the copy is complete
-	// TrimPending says that some partition still has records below the source's log start, whose
-	// deletion is waiting for the delete delay.
+	Waiting []kctlmsg.MirrorNote // empty if the source is idle and all its records are copied
+	// TrimPending indicates that a partition still has records below the source's log start offset,
+	// because their deletion is waiting for the delete delay.
 	TrimPending bool
 }
 
-// Check checks the conditions of a cut-over for the target's topics. It names one reason for each
-// topic that is not ready.
+// Check evaluates the conditions of a cutover for the target's topics. It returns one reason for
+// each topic that is not ready.
 func (s *CutoverChecker) Check(t Target, observed CutoverInput) (v Readiness) {
 	for _, mt := range t.Topics {
 		local, exists := t.Image.TopicByID(mt.ID)
@@ -126,7 +129,7 @@ func (s *CutoverChecker) Check(t Target, observed CutoverInput) (v Readiness) {
 	return v
 }
 
-// waitReason returns why one partition is not ready for the cut-over, or "" if it is ready.
+// waitReason returns why a partition is not ready for the cutover, or "" if it is ready.
 func (s *CutoverChecker) waitReason(at TopicPartition, t *metadata.MirrorTopic, end SourceEnd, observed CutoverInput) string {
 	if !end.Known {
 		return "the source did not report its end offset"
@@ -160,7 +163,7 @@ func (s *CutoverChecker) waitReason(at TopicPartition, t *metadata.MirrorTopic, 
 	case t.Deletions == metadata.DeleteNothing && StaleKeyRiskOf(record).At > p.Start:
 		return record.Reason + "; cut over without --keep-records"
 	case t.State == metadata.MirrorStopping && observed.Synced[at] < end.HighWatermark:
-		// after the cut-over, nothing lost to a power cut is copied again
+		// After the cutover, records that are lost in a power loss would not be copied again.
 		return "the copied records have not been synced to disk yet"
 	}
 	return ""
@@ -173,9 +176,9 @@ func (p Progress) problemSuffix() string {
 	return ": " + p.Problem
 }
 
-// ActiveCutovers returns a Target for each cut-over that is under way. The topics of one request are
-// recognised by their common deadline, and their copies end together or not at all. Whole is set if
-// the mirror itself stops with those topics.
+// ActiveCutovers returns a Target for each cutover in progress. The topics of one request are
+// identified by their common deadline, and their mirroring ends atomically. WholeMirror is set if
+// the mirror itself stops together with those topics.
 func ActiveCutovers(im *metadata.Image, m *metadata.Mirror) (all []Target) {
 	byDeadline := map[int64][]*metadata.MirrorTopic{}
 	for t := range m.Topics() {
@@ -212,15 +215,16 @@ func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 	})
 	return EditTopics(t.Image, t.Mirror, unrecorded, func(mt *metadata.MirrorTopic) {
 		mt.Frozen, mt.UnfreezeTo = true, own[mt.Name]
-		if mt.UnfreezeTo == FrozenBytes { // an earlier mirror left the topic frozen, so use the copy's value
+		if mt.UnfreezeTo == FrozenBytes { // frozen by an earlier mirror, so use the local value
 			mt.UnfreezeTo = config.ParseStored(t.Image.Configs(topicResource(mt.Name))[MaxMessageBytes]).Value
 		}
 	})
 }
 
-// CompleteCutover returns the change that completes a cut-over whose Readiness has nothing to wait for. It also
-// applies the settings that were waiting for the delete delay, because the copy is to be like the
-// source as it is now, unless the user keeps the records.
+// CompleteCutover returns the change that completes a cutover whose Readiness has nothing to wait
+// for. Unless the user chose to keep the records, it also applies the settings that were waiting
+// for the delete delay, because the mirror topics are meant to match the current state of the
+// source.
 func (t Target) CompleteCutover(now time.Time, ends map[string][]SourceEnd) metadata.AlterMirror {
 	c := t.withEndOfSettings(t.endMirroring(t.Topics, now, ends), true)
 	if t.WholeMirror {
@@ -229,8 +233,8 @@ func (t Target) CompleteCutover(now time.Time, ends map[string][]SourceEnd) meta
 	return c
 }
 
-// TopicsToUnfreeze lists the topics whose writes are still blocked at the source although their cut-over was
-// cancelled or has timed out.
+// TopicsToUnfreeze lists the topics whose writes are still blocked at the source although their
+// cutover was cancelled or has timed out.
 func TopicsToUnfreeze(m *metadata.Mirror) []*metadata.MirrorTopic {
 	return slices.DeleteFunc(slices.Collect(m.Topics()), func(t *metadata.MirrorTopic) bool {
 		return !t.Frozen || t.Freeze || t.State.Ended()

@@ -14,7 +14,8 @@ import (
 
 var a0 = TopicPartition{"a", 0}
 
-// idleInput is an observation of a source that ends at offset 10, and of a complete copy.
+// idleInput is an observation of a source that ends at offset 10, and of a mirror that is caught
+// up.
 func idleInput(at time.Time) CutoverInput {
 	return CutoverInput{
 		RequestedAt: at, RespondedAt: at,
@@ -149,7 +150,7 @@ func TestFreezeStoresOriginalSizeLimitUntilUnfrozen(t *testing.T) {
 func TestStoppedTopicIsWatchedForLateWritesWhileMirrorRuns(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1), sourceTopic("b", 1))
 	c.poll()
-	c.do(c.target("a").Failover(c.now, nil), nil) // its leader does not answer
+	c.do(c.target("a").Failover(c.now, nil), nil) // its leader does not respond
 	if len(WatchedForLateWrites(c.target().Mirror, c.now.Add(2*LateWriteWindow))) != 1 {
 		t.Error("the topic is not watched")
 	}

@@ -9,18 +9,20 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A cut-over leaves the copy as the source is now, so it applies the deletions that were waiting
-// for the delete delay. Those may be the very mistake that the delay is there for, and this cluster
-// then has the last copy of the records. So the deletions that the topic's retention would not have
-// made are listed, the user can keep the records, and a partition is emptied only with the user's
-// consent.
+// A cutover leaves the mirror topics in the current state of the source, so it applies the
+// deletions that were waiting for the delete delay. Those deletions may be the very mistake that
+// the delay protects against, in which case this cluster has the last copy of the records.
+// Therefore, the cutover lists the deletions that the topic's retention would not have made, the
+// user can choose to keep the records, and a partition is emptied only with the user's
+// confirmation.
 
-// IsRepartitionTopic reports whether Kafka Streams uses the topic to repartition records. It trims
-// such a topic all the time, as soon as it has processed them.
+// IsRepartitionTopic reports whether Kafka Streams uses the topic to repartition records. Kafka
+// Streams continuously deletes the records of such a topic, as soon as it has processed them.
 func IsRepartitionTopic(name string) bool { return strings.HasSuffix(name, "-repartition") }
 
-// Deletions lists what a cut-over of the target would delete beyond the topics' retention. polled
-// has the entries that a poll of the source would change now; their pending settings are newer.
+// Deletions lists what a cutover of the target would delete beyond the topics' retention. polled
+// has the topic entries that a poll of the source would change now; their pending settings take
+// precedence over the stored ones.
 func (t Target) Deletions(progress ProgressMap, polled []metadata.MirrorTopic) (all []kctlmsg.MirrorDeletion) {
 	newer := map[string][]metadata.PendingSetting{}
 	for _, mt := range polled {
@@ -50,13 +52,14 @@ func (t Target) Deletions(progress ProgressMap, polled []metadata.MirrorTopic) (
 	return all
 }
 
-// hasSeenStart reports whether the progress takes account of that log start of the source.
+// hasSeenStart reports whether the progress already reflects the given log start offset of the
+// source.
 func (p Progress) hasSeenStart(start int64) bool {
 	return p.SourceStart >= start && !p.Unassessed
 }
 
-// LogStartNotes names the partitions whose log starts differ from the source's on purpose, and stay so
-// after a cut-over.
+// LogStartNotes reports the partitions whose log start offsets intentionally differ from the
+// source's, and will still differ after a cutover.
 func (t Target) LogStartNotes(progress ProgressMap) (notes []kctlmsg.MirrorNote) {
 	for _, mt := range t.topicsNotEnded() {
 		local, exists := t.Image.TopicByID(mt.ID)

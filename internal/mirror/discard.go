@@ -11,45 +11,52 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// This file decides what a copy may discard. By itself, a copy discards only what the source's
-// users have told the source to discard. Any other record that the source cannot give again goes
-// only after a plan has counted it, and the user has agreed.
+// This file decides which records a mirror topic may discard. A mirror automatically discards only
+// what the source's users have asked the source to discard. Any other record that cannot be fetched
+// from the source again is removed only after a plan has listed it and the user has confirmed that
+// plan.
 //
-//	adoption    discards nothing, and its older records outlast the source's trims (LogStartPolicy).
-//	compaction  reaches only the records that the source is known to compact too (MayCompact).
-//	cut-over    applies the source's pending deletions, with the user's consent (CheckDeletions).
-//	recovery    removes what follows the fork. The older records that only this cluster has need a
-//	            consent of their own (Recovery.lossOf).
+//   - Adoption discards nothing, and the older records of an adopted topic survive trims at the
+//     source (LogStartPolicy).
+//   - Compaction covers only the records that the source is known to compact too (MayCompact).
+//   - A cutover applies the source's pending deletions, with the user's confirmation
+//     (CheckDeletions).
+//   - A recovery removes the records after the divergence point. Older records that only this
+//     cluster has require a separate confirmation (Recovery.lossOf).
 
-// LogStartPolicy say how a topic's log start follows the source's.
+// LogStartPolicy determines how a partition's log start offset follows the source's.
 type LogStartPolicy struct {
 	Follows bool          // false if retention.* is excluded from copying
-	Delay   time.Duration // karst.mirror.delete.delay.ms, or 0 during a cut-over
-	// AdoptedAt is the source's log start when the partition was adopted. The start does not follow
-	// while the log has records below that offset, because no other copy of them is left.
+	Delay   time.Duration // karst.mirror.delete.delay.ms, or 0 during a cutover
+	// AdoptedAt is the source's log start offset when the partition was adopted. The local log
+	// start does not follow the source's while the log has records below that offset, because no
+	// other copy of them exists.
 	AdoptedAt int64
 }
 
-// AppliesTo reports whether the start of the log follows the source's now.
+// AppliesTo reports whether the log's start offset currently follows the source's.
 func (r LogStartPolicy) AppliesTo(log LogState) bool { return r.Follows && log.Start >= r.AdoptedAt }
 
-// MayCompact reports whether a replica may compact the records that it had before source was read
-// from the source. Records arrive at once and settings later, so the local cleanup.policy alone may
-// be one that the source has given up. minLag is the local min.compaction.lag.ms. A setting that is
-// not copied is the user's own choice.
+// MayCompact reports whether a replica may compact the records that it already had when the
+// settings in source were read from the source. Records arrive immediately and settings only later,
+// so the local cleanup.policy may be one that the source no longer uses. minLag is the local
+// min.compaction.lag.ms. A setting that is excluded from mirroring is the user's own choice, and is
+// not checked.
 func (s Settings) MayCompact(source SourceCleanup, minLag time.Duration) bool {
 	return !s.Properties.Match(cleanupPolicy) ||
 		source.Compacts && (source.MinLag <= minLag || !s.Properties.Match(minCompactionLagMs))
 }
 
-// emptiesLog reports whether the pending log start leaves no record, although the retention would.
+// emptiesLog reports whether the pending log start offset would remove all records, although
+// retention would keep some.
 func (p Progress) emptiesLog() bool {
 	return p.Unexpired > 0 && p.PendingStart >= max(p.End, p.SourceEnd)
 }
 
-// CheckDeletions returns what a cut-over stores about the user's choice, or the reason why the
-// choice does not cover the deletions. A cluster that keeps no origins can store only the choice to
-// keep the records, so there the consent to empty a partition is checked only here.
+// CheckDeletions returns the deletion mode that a cutover stores for the user's choice, or an error
+// if that choice does not cover the deletions. A cluster that does not record origins can store
+// only the choice to keep the records. In such a cluster, this is the only check that the user has
+// confirmed emptying a partition.
 func (t Target) CheckDeletions(choice kctlmsg.DeletionsChoice, deletions []kctlmsg.MirrorDeletion,
 ) (metadata.CutoverDeletions, error) {
 	emptied := slices.IndexFunc(deletions, func(d kctlmsg.MirrorDeletion) bool {
@@ -73,11 +80,13 @@ func (t Target) CheckDeletions(choice kctlmsg.DeletionsChoice, deletions []kctlm
 const wouldEmpty = "the source has deleted all records of the partition, and the cutover would delete them from this " +
 	"cluster too; use --keep-records to keep them, or --yes to delete them"
 
-// IsLossless reports whether the source gives again all that a recovery removes from a partition.
-// Such a partition still follows the source, so its offsets move while the user decides.
+// IsLossless reports whether everything that a recovery removes from a partition can be fetched
+// from the source again. Such a partition still follows the source, so its offsets keep changing
+// while the user decides.
 func IsLossless(l kctlmsg.MirrorLoss) bool { return l.Cause.Is(kctlmsg.CauseOlderAtSource, l.Reason) }
 
-// lossOf returns the offsets that a recovery removes from a partition, or why it must not.
+// lossOf returns the offsets that a recovery removes from a partition, or an error if the recovery
+// must not remove them.
 func (r Recovery) lossOf(t *metadata.MirrorTopic, partition int32, source *SourceTopic) (kctlmsg.MirrorLoss, error) {
 	record, name := t.Partition(partition), fmt.Sprintf("%s-%d", t.Name, partition)
 	p, reported := r.Progress[TopicPartition{t.Name, partition}]

@@ -1,37 +1,50 @@
-// Package mirror decides how a mirror follows another cluster: what it copies, how it reacts to
-// that cluster's answers, and when a cut-over may end the copy. It is pure: the packages under
-// internal/mirror do the I/O and call it.
+// Package mirror contains the decision logic of cluster mirroring: what a mirror copies from
+// another cluster, how it handles that cluster's responses, and when a cutover may end mirroring.
+// It performs no I/O. Its subpackages do the I/O and call it for every decision:
 //
-// The source is the cluster that is copied. "Here" and "local" mean this cluster, which holds the
-// copy. The image is this cluster's metadata. A cut-over is the planned end of a copy, which waits
-// until nothing is missing. A failover ends the copy at once, without the source. A freeze makes
-// the source refuse new records during a cut-over, and a thaw lifts the freeze.
+//   - control runs on the controller. It polls the source, turns differences into metadata
+//     commands, and carries out cutovers.
+//   - fetcher runs on the partition leaders and fetches the batches.
+//   - metasync copies group offsets, ACLs and quotas.
+//   - sourcecluster reads topics, settings, groups, ACLs and quotas from the source.
 //
-// The controller polls the source, and turns differences into metadata commands (link/control).
-// Leaders fetch the batches (link/fetcher). Offsets, ACLs and quotas follow (link/extras).
-// A return is a mirror in the other direction, which adopts the topics that it finds. Five rules
-// hold for all of them:
+// # Terms
 //
-//   - What the source has is a Fact: present, confirmed absent, or unknown (link/remote). Only a
-//     confirmed absence removes anything here.
-//   - A setting's row says how it travels (config.CarryPolicyOf), and a stored value says who has set it
-//     (config.StoredValue). So the end of a copy and a return can keep what users have chosen.
-//   - A copy discards no record that the source cannot give again, unless the source's users have
-//     ordered that, or a plan has counted the record and the user has agreed (discard.go).
-//   - Each cluster remembers what it has copied from which other cluster (origins.go). The state of
-//     two sites alone cannot tell what was never copied from what was removed.
-//   - A mirror has caught up if Obstacles lists nothing. Missing lists what its clients lack then.
+// The source is the cluster that is mirrored. "Local" and "here" mean this cluster, the
+// destination, whose read-only topics are the mirror topics. The image is this cluster's metadata.
+// A rule is an ACL or a quota.
 //
-// The rest of the design has these reasons:
+// A cutover is the planned end of mirroring, and waits until nothing is missing. A failover ends
+// mirroring immediately, without contacting the source. A freeze makes the source reject new
+// records during a cutover. A failback uses a mirror in the reverse direction, which adopts the
+// existing local topics: it turns them into mirror topics and keeps their records.
 //
-//   - The image holds settings and states, and no progress. The end of the log is the progress, so
-//     no checkpoint can disagree with it. A cut-over is such a state, so it outlives any process.
-//   - Copied batches keep their leader epochs. Divergence is then found as between replicas, and
-//     committed offsets stay valid for clients.
-//   - The first copy moves the counter of producer ids to a random place above 2^40. Both clusters
-//     count from 0, and a local batch with a copied id would be dropped as a retry.
-//   - Leaders fetch as plain consumers, so the source needs no plug-in and few permissions, and
-//     serves its tiered records too.
-//   - Every gap that compaction has left makes a mirror compare the keys, however short its lag
-//     was. The source's delete.retention.ms may have been lower at any time.
+// # Invariants
+//
+//   - Whatever is read from the source is a Fact: present, confirmed absent, or unknown. Only a
+//     confirmed absence removes anything locally.
+//   - The definition of a setting determines how it is mirrored (config.CarryPolicyOf), and a stored
+//     value records who set it (config.StoredValue). The end of mirroring and a failback can therefore
+//     preserve the values that users have chosen.
+//   - A mirror never discards a record that it cannot fetch from the source again, unless the
+//     source's users deleted it, or a plan listed it and the user confirmed that plan (discard.go).
+//   - Each cluster records what it has copied from each other cluster (origins.go). The current
+//     state of two sites does not show whether an item was never copied or was removed.
+//   - A mirror is caught up if Obstacles returns nothing. FindMissing lists what its clients would
+//     still be missing at that point.
+//
+// # Design decisions
+//
+//   - The image stores settings and states, but no progress. The log end offset is the progress, so
+//     no checkpoint can disagree with it. A cutover is one of the stored states, so it survives the
+//     restart of any process.
+//   - Copied batches keep their leader epochs. Divergence is therefore detected as it is between
+//     replicas, and committed offsets remain valid for clients.
+//   - When mirroring first starts, the producer id counter moves to a random value above 2^40. Both
+//     clusters count from 0, and a local batch with the id of a mirrored producer would be dropped
+//     as a duplicate.
+//   - Leaders fetch as ordinary consumers, so the source needs no plug-in and few permissions, and
+//     it also serves its tiered records.
+//   - Every gap left by compaction triggers a key comparison, however small the lag was, because
+//     the source's delete.retention.ms may have been lower at any time.
 package mirror

@@ -5,41 +5,46 @@ import (
 	"errors"
 )
 
-// A source leaves out of its answers what the mirror's user may not see, and what a broker has not
-// loaded yet, mostly without an error. So "not in the answer" is no ground to remove anything here.
-// Package link/remote knows which answers prove an absence, and hands out only Facts.
+// A source omits from its responses whatever the mirror's user may not see, and whatever a broker
+// has not loaded yet, usually without an error. An item's absence from a response is therefore no
+// reason to remove anything locally. Package sourcecluster knows which responses confirm an
+// absence, and returns only Facts.
 
-// A Fact is what is known of one thing at the source: it is present with a value, the source has
-// confirmed that it is absent, or it is unknown for a reason. The zero Fact is unknown, so a thing
-// that nobody has asked for, such as a missing entry of a map, never counts as absent.
+// A Fact is what is known about one item at the source. It has three states: the item is present
+// and has a value, the source has confirmed that it is absent, or it is unknown for some reason.
+// The zero Fact is unknown, so an item that was never requested, such as a missing map entry, never
+// counts as absent.
 type Fact[T any] struct {
 	value           T
 	present, absent bool
 	reason          error
 }
 
-// Present is the fact that the source has a thing. A list or a map that is present is complete.
+// Present returns the Fact for an item that the source has. A list or a map that is present is
+// complete.
 func Present[T any](value T) Fact[T] { return Fact[T]{value: value, present: true} }
 
-// Absent is the fact that the source has confirmed that it lacks a thing.
+// Absent returns the Fact for an item that the source has confirmed not to exist.
 func Absent[T any]() Fact[T] { return Fact[T]{absent: true} }
 
-// Unknown is the fact that the source cannot or may not tell.
+// Unknown returns the Fact for an item that the source cannot report, or is not permitted to
+// report.
 func Unknown[T any](reason error) Fact[T] { return Fact[T]{reason: reason} }
 
-// Value returns the zero value unless the thing is present.
+// Value returns the item's value, or the zero value if the item is not present.
 func (f Fact[T]) Value() T { return f.value }
 
-// IsPresent reports whether the source has the thing. Its opposite is not IsAbsent.
+// IsPresent reports whether the source has the item. An item that is not present may be unknown
+// rather than absent.
 func (f Fact[T]) IsPresent() bool { return f.present }
 
-// IsAbsent reports whether the source has confirmed that it lacks the thing.
+// IsAbsent reports whether the source has confirmed that the item does not exist.
 func (f Fact[T]) IsAbsent() bool { return f.absent }
 
 // ErrNotInResponse is the reason of the zero Fact.
 var ErrNotInResponse = errors.New("the source's response does not include this information")
 
-// Err returns why the thing is unknown, or nil if it is present or absent.
+// Err returns why the item is unknown, or nil if it is present or absent.
 func (f Fact[T]) Err() error {
 	if f.present || f.absent {
 		return nil

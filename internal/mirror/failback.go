@@ -9,15 +9,15 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// `kctl mirror back` undoes a move: it sends the records that were written here after a cut-over or
-// failover back to the source. kctl does the sending, as a client of both clusters. This cluster
-// only keeps the topics read-only meanwhile, and stores a mark for each partition: the batch that
-// is on its way to the source. With the marks, a later run of kctl can resume where an interrupted
-// one stopped. A mark is replaced only by a request that names the stored mark, so two runs at once
-// cannot both advance a partition.
+// `kctl mirror back` rolls back a migration: it sends the records that were written to this cluster
+// after a cutover or failover back to the source. kctl sends the records itself, as a client of
+// both clusters. This cluster only keeps the topics read-only in the meantime, and stores a
+// progress mark for each partition, which identifies the batch that is in flight to the source. The
+// marks let a later run of kctl resume where an interrupted run stopped. A mark is updated by
+// compare-and-swap, so two concurrent runs cannot both advance a partition.
 
-// FailbackStep returns the command for one step of `kctl mirror back`. The command is empty if the step was
-// already taken, or if the request replaces another mark than the stored one.
+// FailbackStep returns the command for one step of `kctl mirror back`. The command is empty if the
+// step has already been applied, or if the mark that the request expects is not the stored one.
 func (t Target) FailbackStep(q kctlmsg.FailbackRequest, now time.Time) (metadata.AlterMirror, error) {
 	cmd := t.Mirror.Alter()
 	var changes []metadata.IngestChange
@@ -30,7 +30,7 @@ func (t Target) FailbackStep(q kctlmsg.FailbackRequest, now time.Time) (metadata
 		if err != nil {
 			return cmd, err
 		}
-		if changed && next.State == metadata.MirrorStopped { // the source is watched for LateWriteWindow again
+		if changed && next.State == metadata.MirrorStopped { // restarts the LateWriteWindow
 			next.EndedMillis = now.UnixMilli()
 		}
 		if changed {
@@ -43,8 +43,8 @@ func (t Target) FailbackStep(q kctlmsg.FailbackRequest, now time.Time) (metadata
 	return withIngestChanges(cmd, changes), nil
 }
 
-// topicToSendBack returns the mirror's entry for a topic and the local topic, if the copy has
-// ended.
+// topicToSendBack returns the mirror's entry for a topic and the local topic, or an error if
+// mirroring has not ended.
 func topicToSendBack(im *metadata.Image, m *metadata.Mirror, name string,
 ) (*metadata.MirrorTopic, *metadata.Topic, error) {
 	stored, ok := m.Topic(name)

@@ -23,7 +23,7 @@ func TestLateWritesAreWatchedAgainAfterCancelledFailback(t *testing.T) {
 	if len(watched) != 1 || len(WatchedForLateWrites(r.mirror(), failbackTime.Add(LateWriteWindow+time.Second))) != 0 {
 		t.Fatal("the source is not watched for a day")
 	}
-	const kafkaEpoch = -maxStaleEpochs // far below this cluster's, as after a real cut-over
+	const kafkaEpoch = -maxStaleEpochs // far below this cluster's, as after a real cutover
 	for end, want := range map[int64]int64{8: 0, 10: 2} {
 		ends := []SourceEnd{{HighWatermark: 5, Epoch: kafkaEpoch}, {HighWatermark: end, Epoch: kafkaEpoch}}
 		if late := LateRecords(r.im, watched[0], ends); late != want {

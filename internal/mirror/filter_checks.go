@@ -11,9 +11,10 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// A filter keeps topics, groups and ACLs out of a copy, so a value that a template or a script has
-// left empty or unresolved must not make the copy wider. Such a value is refused when it is given.
-// ParseSettings does not refuse it, because a mirror that has stored one must go on as it is.
+// A filter excludes topics, groups and ACLs from a mirror, so a value that a template or a script
+// has left empty or unresolved must not widen the selection. Such a value is rejected when the user
+// submits it. ParseSettings does not reject it, because a mirror that has already stored one must
+// keep working unchanged.
 
 // MatchNone is a pattern that matches no name.
 const MatchNone = "^$"
@@ -21,12 +22,12 @@ const MatchNone = "^$"
 // placeholder finds $NAME, ${NAME} and {{NAME}}. As patterns they are valid, and match no name.
 var placeholder = lazyregexp.New(`^\$.|[^\\]\$\{|\{\{`)
 
-// IsExclusion reports whether a setting is a filter that leaves names out.
+// IsExclusion reports whether a setting is an exclude filter.
 func IsExclusion(setting string) bool { return strings.HasSuffix(setting, ".exclude") }
 
-// CheckFilterChanges refuses changes of a mirror's settings that have an empty or unresolved
-// filter. stored is nil for a new mirror. An empty value restores the default, and is accepted
-// only in place of a filter that lets every name pass.
+// CheckFilterChanges rejects changes to a mirror's settings that contain an empty or unresolved
+// filter. stored is nil for a new mirror. An empty value restores the default, and is accepted only
+// if it replaces a filter that already selects every name.
 func CheckFilterChanges(stored, changes map[string]string) error {
 	changes = maps.Clone(changes)
 	maps.DeleteFunc(changes, func(name, value string) bool {
@@ -66,13 +67,15 @@ func InvalidFilters(settings map[string]string) (faults []InvalidFilter) {
 // MirrorMakerExcludes is the default of MirrorMaker's topics.exclude.
 const MirrorMakerExcludes = `mm2.*\.internal,.*\.replica,__.*`
 
-// BrokerTopics matches the topics that some vendors' brokers write themselves. Nobody can stop
-// those writers, so a copy of them would hold up a cut-over, or have late writes after it.
+// BrokerTopics matches the topics that some vendors' brokers write to themselves. Those writes
+// cannot be stopped, so mirroring such a topic would block a cutover, or cause late writes after
+// it.
 const BrokerTopics = "(_confluent-metrics|_confluent-telemetry.*|_redpanda.*)"
 
-// BrokerTopicsToExclude returns the source's topics for which a new mirror adds BrokerTopics to its
-// topics.exclude. There are none if the user has chosen the topics. The pattern is no part of the
-// default, which existing mirrors use too. It is stored only where it is needed.
+// BrokerTopicsToExclude returns the source's topics because of which a new mirror adds BrokerTopics
+// to its topics.exclude. It returns none if the user has chosen the topics. The pattern is not part
+// of the default, because existing mirrors use the default too. It is stored only in the mirrors
+// that need it.
 func BrokerTopicsToExclude(topics []string, settings map[string]string) []string {
 	exclude := settings[TopicsExclude]
 	if !includesAll(settings[TopicsInclude]) || exclude != "" && exclude != MirrorMakerExcludes {
@@ -82,14 +85,14 @@ func BrokerTopicsToExclude(topics []string, settings map[string]string) []string
 	return slices.DeleteFunc(slices.Clone(topics), func(name string) bool { return !f.Match(name) })
 }
 
-// CustomExclusions returns the patterns of an exclusion that are meant for particular names. The
-// others are defaults, or stand for all names or for none.
+// CustomExclusions returns the patterns of an exclude list that target particular names. It omits
+// the default patterns, and those that match all names or none.
 func CustomExclusions(list string) []string {
 	usual := append(SplitPatterns(MirrorMakerExcludes), ".*", MatchNone, BrokerTopics)
 	return slices.DeleteFunc(SplitPatterns(list), func(p string) bool { return slices.Contains(usual, p) })
 }
 
-// UnmatchedPatterns returns those of some valid patterns that match none of the names.
+// UnmatchedPatterns returns the patterns that match none of the names. The patterns must be valid.
 func UnmatchedPatterns(patterns, names []string) []string {
 	return slices.DeleteFunc(slices.Clone(patterns), func(p string) bool {
 		f, _ := NewFilter(p) // the pattern is valid

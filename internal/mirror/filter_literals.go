@@ -5,16 +5,17 @@ import (
 	"slices"
 )
 
-// A source leaves out of its list the groups that the mirror's user may not describe, without an
-// error. Only a request that names a group is refused. So the mirror asks for each name that
-// groups.include spells out.
+// A source silently omits from its group list the groups that the mirror's user may not describe.
+// Only a request for a specific group fails with an error. The mirror therefore requests each name
+// that groups.include lists literally.
 
-// maxLiteralNames is the most names that one pattern may stand for and still count as spelled out.
+// maxLiteralNames is the maximum number of names that one pattern may match and still be expanded
+// to literal names.
 const maxLiteralNames = 100
 
-// LiteralNames returns the names that a list of patterns spells out, such as those of "billing",
-// "(eu|us)-orders" and "shop.web". A single dot counts as a dot. A pattern that repeats something,
-// such as "shop.*", spells out no name.
+// LiteralNames expands the patterns in a list that match a small, fixed set of names, such as
+// "billing", "(eu|us)-orders" and "shop.web". A single dot counts as a literal dot. A pattern with
+// a repetition, such as "shop.*", yields no name.
 func LiteralNames(list string) (names []string) {
 	for _, p := range SplitPatterns(list) {
 		if re, err := syntax.Parse(p, syntax.Perl); err == nil {

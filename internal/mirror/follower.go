@@ -10,16 +10,17 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// The local leader of a mirrored partition reads the source as a consumer, and a consumer is not
-// told when the source loses records. A replica would truncate its log to match its leader. A
-// mirror must not, because its records may be the last copy. So a Follower verifies that the local
-// log is a prefix of the source's, before the first fetch and in every new leader epoch of the
-// source, and fails the partition otherwise. It goes through these phases:
+// The local leader of a mirror partition reads the source as a consumer, and a consumer is not
+// notified when the source loses records. A replica would truncate its log to match its leader. A
+// mirror must not, because its records may be the last copy. A Follower therefore verifies that the
+// local log is a prefix of the source's, before the first fetch and in every new leader epoch of
+// the source, and fails the partition if it is not. It goes through these phases:
 //
-//	checking   OffsetForLeaderEpoch says where the log's last epoch ends at the source (KIP-320).
-//	comparing  The log's last record is fetched again and compared. Epochs alone miss a source with
-//	           old message formats, and a topic without an id that was created again.
-//	copying    Batches are appended. Each fetch names the epoch that was checked.
+//   - checking: OffsetForLeaderEpoch returns where the log's last epoch ends at the source
+//     (KIP-320).
+//   - comparing: The log's last record is fetched again and compared. Epochs alone cannot detect
+//     divergence at a source with old message formats, or in a recreated topic that has no id.
+//   - copying: Batches are appended. Each fetch specifies the epoch that was checked.
 type phase int8
 
 const (
@@ -28,19 +29,19 @@ const (
 	copying
 )
 
-// LogState describes the local log of a partition that this broker leads and copies into.
+// LogState describes the local log of a mirror partition that this broker leads.
 type LogState struct {
 	Start, End, HighWatermark int64
 	LastEpoch                 int32         // the leader epoch of the last batch; -1 for none
-	Compacted                 bool          // by its present cleanup policy
+	Compacted                 bool          // according to its current cleanup policy
 	CompactedTo               int64         // how far an earlier policy may have compacted it; see CompactedTo
 	DeleteRetention           time.Duration // delete.retention.ms
 	Retention                 Retention
-	Bytes                     int64        // the log's size; the largest number if a part of it is only in the object store
+	Bytes                     int64        // the log's size; math.MaxInt64 if part of it is only in the object store
 	Stable                    int64        // the last stable offset, read after HighWatermark
 	StaleKeyRisk              StaleKeyRisk // as the metadata stores it
 	Fork                      metadata.DivergencePoint
-	Holes                     incomplete.Range // spans the offsets that repairs have given up
+	Holes                     incomplete.Range // spans the offsets that were lost in repairs
 	Corrupt                   bool             // it has unreadable records, which a repair will turn into a hole
 }
 
@@ -63,30 +64,33 @@ type LocalLog interface {
 	Read(from int64, committed bool) (Page, error)
 }
 
-// Follower decides which request one partition sends to the source next, and what is done with each
-// response. It lives for one leader epoch of the local partition. Only its StaleKeyRisk needs to be
-// stored, because a new Follower resumes from the end of the local log.
+// Follower is the state machine of one mirror partition. It decides which request to send to the
+// source next, and how to handle each response. It exists for one leader epoch of the local
+// partition. Only its StaleKeyRisk needs to be stored, because a new Follower resumes from the end
+// of the local log.
 type Follower struct {
 	// grace is how long the source may report a leader epoch that is too old before that counts as a
 	// divergence.
 	grace time.Duration
 	phase phase
 	// sourceEpoch is the partition's current leader epoch at the source; -1 if the source has no
-	// epochs. Every request carries it, so that a leader in another epoch refuses the request.
+	// epochs. Every request includes it, so that a leader in another epoch rejects the request.
 	sourceEpoch int32
 	search      commonEpochSearch
-	// outOfRangeAt is the fetch offset that the source last refused as out of range; -1 for none.
+	// outOfRangeAt is the fetch offset that the source last rejected as out of range; -1 for none.
 	outOfRangeAt int64
 	// checkedStart is the source's log start at the last check. If the local log ends below that
 	// offset, fetches begin at checkedStart.
 	checkedStart int64
-	// initialStart is the source's log start at the first check if nothing had been copied by then, and
-	// else 0. Records below it were gone before the mirror began, so they do not count as missed.
+	// initialStart is the source's log start offset at the first check if nothing had been copied
+	// by then, and otherwise 0. Records below it were deleted before mirroring began, so they do
+	// not count as missed.
 	initialStart int64
 	// startWhileEmpty is the highest log start of the source that was seen while the local log was
 	// empty. The local log has no records below it, so its start may move there without a delay.
 	startWhileEmpty int64
-	// filledFrom is where the unproven fillers at the local log's end begin, or noFillers.
+	// filledFrom is where the unverified filler batches at the end of the local log begin, or
+	// noFillers.
 	filledFrom    int64
 	holes         *HoleCheck // nil until it has begun
 	holesVerified bool
@@ -98,7 +102,8 @@ type Follower struct {
 // commonEpochSearch is the state of the search for the last leader epoch that the local log and the
 // source share. The search can take several requests (KIP-279).
 type commonEpochSearch struct {
-	// below is the highest leader epoch that the two logs may still share; -1 before the first answer.
+	// below is the highest leader epoch that the two logs may still share; -1 before the first
+	// response.
 	below int32
 	// suspectedAt is the offset at which the logs diverge if the comparison of the last record finds
 	// an older leader epoch at the source; -1 if no divergence is suspected.
@@ -109,8 +114,8 @@ type commonEpochSearch struct {
 }
 
 // NewFollower returns a follower that has yet to check the local log against the source. If the
-// source reports a leader epoch that is too old, the follower waits for the time grace, in case the
-// metadata is only stale, before it fails the partition.
+// source reports a leader epoch that is too old, the metadata may only be stale, so the follower
+// waits for the grace period before it fails the partition.
 func NewFollower(grace time.Duration) *Follower {
 	return &Follower{
 		grace: grace, sourceEpoch: -1, outOfRangeAt: -1, search: commonEpochSearch{below: -1, suspectedAt: -1},
@@ -118,8 +123,8 @@ func NewFollower(grace time.Duration) *Follower {
 	}
 }
 
-// SetSourceEpoch tells the follower the leader epoch in the source's metadata. If the epoch has
-// changed, the local log is checked against the source again.
+// SetSourceEpoch sets the leader epoch from the source's metadata. If the epoch has changed, the
+// local log is checked against the source again.
 func (f *Follower) SetSourceEpoch(epoch int32) {
 	if epoch != f.sourceEpoch {
 		f.sourceEpoch, f.outOfRangeAt = epoch, -1
@@ -135,10 +140,11 @@ func (f *Follower) Recheck() { f.phase, f.search.below, f.search.suspectedAt = c
 // Verified reports whether the local log is known to be a prefix of the source's log.
 func (f *Follower) Verified() bool { return f.phase == copying }
 
-// Request is what a partition asks the source's leader.
+// Request describes a partition's next request to its leader at the source.
 type Request struct {
-	// Check says that the request is a check and not a fetch. A check asks where the leader epoch
-	// Epoch ends (unless Epoch is -1), and then for the log start and the high watermark.
+	// Check indicates that the request is a divergence check rather than a fetch. A check requests
+	// the end offset of the leader epoch Epoch (unless Epoch is -1), and then the log start offset
+	// and the high watermark.
 	Check       bool
 	Epoch       int32
 	From        int64 // the offset to fetch from
@@ -184,12 +190,12 @@ type Step struct {
 	// Failure, if not nil, ends the copying of the partition. The caller must store it, because a
 	// later check may not detect the same problem again.
 	Failure *Failure
-	// Wait, if not nil, is the reason to pause before the next request. Batches are appended all the
-	// same.
+	// Wait, if not nil, is the reason to back off before the next request. Batches must still be
+	// appended.
 	Wait error
 }
 
-// FailureReason says why a partition cannot follow its source.
+// FailureReason classifies why a partition cannot follow its source.
 type FailureReason string
 
 // The reasons why a partition fails.
@@ -202,41 +208,43 @@ const (
 	TombstonesMissed FailureReason = "tombstones"
 )
 
-// Failure says why a partition has stopped copying, and which records `kctl mirror recover` must
-// drop.
+// Failure describes why the mirroring of a partition has stopped, and which records `kctl mirror
+// recover` must discard.
 type Failure struct {
 	Reason FailureReason
 	// At is where the log must be truncated to follow the source again.
 	At int64
-	// FromScratch says that no part of the local log can be kept, so everything must be copied again.
+	// FromScratch indicates that no part of the local log can be kept, so everything must be copied
+	// again.
 	FromScratch bool
-	Text        string // the reason in words, for the status and the log
+	Text        string // a human-readable reason, for the status and the log
 }
 
 // CheckResponse has the source's epoch end offset, log start and high watermark, with which the
 // local log is checked for divergence.
 type CheckResponse struct {
 	Request Request
-	Epoch   int32 // the source's largest leader epoch at or below To.Epoch; -1 if it does not know
+	Epoch   int32 // the source's largest epoch at or below Request.Epoch; -1 if unknown
 	// EpochEnd is the offset at which Epoch ends at the source.
 	EpochEnd   int64
 	Start, End int64 // the source's log start and high watermark, read after EpochEnd
-	// FirstRetained answers RetentionCutoff: it is the source's first offset with at least that
-	// timestamp. It is nil if the question was not asked, or if the source has no such record.
+	// FirstRetained is the source's first offset whose timestamp is at least the one that
+	// RetentionCutoff returned. It is nil if that offset was not requested, or if the source has no
+	// such record.
 	FirstRetained *int64
-	LogAtRequest  *LogState // what RetentionCutoff was given, if the log may have changed since
+	LogAtRequest  *LogState // the state passed to RetentionCutoff, if the log may have changed since
 }
 
-// errSourceBehind is the reason to wait while the source names an epoch older than the log's.
+// errSourceBehind is the reason to wait while the source reports an epoch older than the log's.
 var errSourceBehind = errors.New("the source's leader epoch is older than that of the records already copied")
 
-// maxStaleEpochs tells a stale source leader from a copy that has ended. A stale leader is never
-// this many leader epochs behind, and the end of a copy raises the epoch by more
-// (metadata.EpochGap).
+// maxStaleEpochs distinguishes a stale source leader from a log whose mirroring has ended. A stale
+// leader is never this many leader epochs behind, whereas the end of mirroring raises the epoch by
+// more than this (metadata.EpochGap).
 const maxStaleEpochs = 5000
 
-// HandleCheck decides what follows from the source's answer to a check. It ignores the answer to a
-// request that is out of date.
+// HandleCheck processes the source's response to a check, and returns the resulting step. It
+// ignores the response to an outdated request.
 func (f *Follower) HandleCheck(now time.Time, r CheckResponse, local LocalLog) Step {
 	log := local.State()
 	if r.Request != f.NextRequest(log) {
@@ -297,15 +305,15 @@ func (f *Follower) waitsForStaleLeader(now time.Time, log LogState) bool {
 }
 
 // commonPrefixEnd returns the offset up to which the leader epochs of the local log and the source
-// agree. again says that the source has named an epoch that the local log lacks, and must be asked
-// about an earlier one.
+// agree. again indicates that the source has returned an epoch that the local log does not have, so
+// the check must be repeated for an earlier epoch.
 func (f *Follower) commonPrefixEnd(r CheckResponse, log LogState, local LocalLog) (end int64, again bool, err error) {
 	switch {
 	case f.sourceEpoch < 0 || log.LastEpoch < 0:
 		return log.End, false, nil
 	case r.Epoch < 0 && r.Request.Epoch >= 0 && r.Request.Epoch < log.LastEpoch:
 		return log.Start, false, nil
-	case r.Epoch < 0 || r.Request.Epoch < 0: // no epochs to go by: the last records are compared instead
+	case r.Epoch < 0 || r.Request.Epoch < 0: // no usable epochs: the last records are compared instead
 		return log.End, false, nil
 	case r.Epoch >= log.LastEpoch && (r.EpochEnd >= log.End || log.End <= r.Start):
 		return log.End, false, nil
@@ -316,8 +324,9 @@ func (f *Follower) commonPrefixEnd(r CheckResponse, log LogState, local LocalLog
 		case err != nil:
 			return 0, false, err
 		case log.Compacted && r.Request.Epoch == log.LastEpoch && r.EpochEnd >= log.End:
-			// The source may merely have forgotten the last epoch: a replica that copied a compacted log
-			// knows only the epochs that still had records. The comparison of records decides.
+			// The source may simply not know the last epoch: a replica that has replicated a
+			// compacted log knows only the epochs that still had records. The record comparison
+			// decides.
 			f.search.suspectedAt = max(end, log.Start)
 			return log.End, false, nil
 		case found < 0:
@@ -342,8 +351,8 @@ func (f *Follower) commonPrefixEnd(r CheckResponse, log LogState, local LocalLog
 
 const replacedFrom = "the source has lost or replaced the records from offset %d on"
 
-// divergedWithin is diverged for an offset that the source has named. That can lie inside a local
-// batch, and a truncation removes all of that batch.
+// divergedWithin is like diverged, for an offset that the source has reported. That offset can lie
+// inside a local batch, and a truncation removes the whole batch.
 func divergedWithin(at int64, local LocalLog, format string, args ...any) Step {
 	log := local.State()
 	if at > log.Start && at < log.End {
@@ -358,9 +367,9 @@ func divergedWithin(at int64, local LocalLog, format string, args ...any) Step {
 
 func diverged(at int64, log LogState, format string, args ...any) Step {
 	at = max(at, log.Start)
-	// A compacted log must be copied again as a whole. On any replica of either cluster, compaction
-	// may have dropped earlier records because of later values or markers that are lost now. That
-	// stays so after a change of the cleanup policy.
+	// A compacted log must be copied again entirely. On any replica of either cluster, compaction
+	// may have dropped earlier records because of later values or markers that are now lost. This
+	// remains true after a change of the cleanup policy.
 	anew := at == log.Start || log.Compacted || at < log.CompactedTo
 	return Step{Failure: &Failure{Reason: Diverged, At: at, FromScratch: anew, Text: fmt.Sprintf(format, args...)}}
 }

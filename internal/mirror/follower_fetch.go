@@ -10,21 +10,22 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// FetchResponse is the source's answer to a fetch, for one partition. After any error other than
+// FetchResponse is the source's response to a fetch, for one partition. After any error other than
 // OFFSET_OUT_OF_RANGE, the caller calls Recheck instead of HandleFetch.
 type FetchResponse struct {
 	Request    Request
 	OutOfRange bool
 	Start, End int64  // the source's log start and high watermark
 	Records    []byte // the last batch may be incomplete
-	// Conclusive says that the fetch named no other partition, was not throttled and needed no tiered
-	// storage, and that the source gives the partition's earlier records. A broker then sends at least
-	// one batch if it has one (KIP-74), so a response without records says that there are none.
+	// Conclusive indicates that the fetch included no other partition, was not throttled and needed
+	// no tiered storage, and that the source does return the partition's earlier records. A broker
+	// then sends at least one batch if it has one (KIP-74), so an empty response means that there
+	// are no records.
 	Conclusive bool
 }
 
-// HandleFetch decides what follows from the source's answer to a fetch. It ignores the answer to a
-// request that is out of date.
+// HandleFetch processes the source's response to a fetch, and returns the resulting step. It
+// ignores the response to an outdated request.
 func (f *Follower) HandleFetch(now time.Time, r FetchResponse, local LocalLog) Step {
 	log := local.State()
 	if r.Request != f.NextRequest(log) {
@@ -35,9 +36,9 @@ func (f *Follower) HandleFetch(now time.Time, r FetchResponse, local LocalLog) S
 		f.outOfRangeAt = r.Request.From
 		return Step{}
 	}
-	// Compaction in Kafka before 3.9 can remove the last batches of a log (KAFKA-17076), so the source
-	// may have no batch from the fetch offset up to emptyTo. An empty response proves that only for a
-	// compacted log: in a tiered log, a remote read may have timed out instead.
+	// Compaction in Kafka before 3.9 can remove the last batches of a log (KAFKA-17076), so the
+	// source may have no batch from the fetch offset up to emptyTo. An empty response is evidence
+	// of that only for a compacted log: in a tiered log, a remote read may have timed out instead.
 	emptyTo := r.Request.From
 	if r.Conclusive && log.Compacted && len(r.Records) == 0 {
 		emptyTo = min(f.source.end, r.End)
@@ -66,8 +67,8 @@ func (f *Follower) HandleFetch(now time.Time, r FetchResponse, local LocalLog) S
 	return s
 }
 
-// appendStep returns the step that appends the collected batches. A gap among them needs more; see
-// follower_gaps.go and follower_txns.go.
+// appendStep returns the step that appends the collected batches. If they contain a gap, further
+// checks are needed; see follower_gaps.go and follower_txns.go.
 func (f *Follower) appendStep(now time.Time, a *fetchedBatches, log LogState, local LocalLog) Step {
 	if len(a.out) == 0 {
 		return Step{}
@@ -192,8 +193,8 @@ func (a *fetchedBatches) add(b batch.Batch, p []byte, converted bool) (err error
 	return nil
 }
 
-// fill starts the collected batches with an empty batch that covers the missing offsets, up to the
-// offset to. The source no longer has records at those offsets.
+// fill starts the collected batches with a filler: an empty batch that covers the missing offsets,
+// up to the offset to. The source no longer has records at those offsets.
 func (a *fetchedBatches) fill(to int64) {
 	a.trimmed = a.next < a.sourceStart
 	a.out, a.owned, a.next, a.gaps = batch.NewFiller(a.next, to, a.epoch), true, to, true
@@ -225,7 +226,7 @@ func (f *Follower) compareLastRecord(r FetchResponse, emptyTo int64, log LogStat
 	switch {
 	case err != nil:
 		return Step{Wait: fmt.Errorf("failed to compare offset %d with the source: %w", at, err)}
-	case !same: // nothing says where the difference begins
+	case !same: // it is unknown where the difference begins
 		return divergedWithin(r.Start, local, "the source has another record at offset %d", at)
 	}
 	f.phase = copying
@@ -247,7 +248,7 @@ func sameRecord(ours, theirs batch.Batch, offset int64) (bool, error) {
 	return *a == *b && sameEpoch, nil
 }
 
-// fingerprint is enough of a record to tell it from another record at the same offset.
+// fingerprint contains enough of a record to distinguish it from another record at the same offset.
 type fingerprint struct {
 	timestamp int64
 	key       string

@@ -11,21 +11,23 @@ import (
 )
 
 // A gap is a range of offsets whose records the source removed before they were copied. It may have
-// held a tombstone for a key that the local log still has, and then that key would live here for
-// ever. So a gap makes the partition suspect, and the suspicion is stored before the gap is
-// appended. It ends only with a KeyComparison, which clears it or fails the partition.
+// contained a tombstone for a key that the local log still has, and that stale key would then
+// remain indefinitely. A gap therefore marks the partition with a StaleKeyRisk, which is stored
+// before the gap is appended. Only a KeyComparison resolves the risk, by either clearing it or
+// failing the partition.
 //
-// The obvious way is to trust a copy that is less than delete.retention.ms behind. But the source
-// may have had another value at any time, as when an operator lowers it for an hour to get rid of
-// tombstones. So time decides only what the source can no longer show: the keys below its log start
-// (see StaleKeyRisk), and the markers of transactions without records there (see OpenTxnCheck).
-// The one exception is for offsets that never had a record; see follower_hidden_offsets.go.
+// The obvious alternative is to trust a mirror that lags by less than delete.retention.ms. But the
+// source may have used another value at any time, for example when an operator lowers it for an
+// hour to get rid of tombstones. Elapsed time therefore decides only what can no longer be read
+// from the source: the keys below its log start offset (see StaleKeyRisk), and the markers of
+// transactions that have no records left there (see OpenTxnCheck). The only exception is offsets
+// that never had a record; see follower_hidden_offsets.go.
 
-// SourceCleanup has the settings of the source's topic that decide what its cleaner removes. The
-// local ones may differ, because they follow later or not at all. With the zero value, the source
-// may remove a tombstone or a marker at once.
+// SourceCleanup has the settings of the source's topic that determine what its log cleaner removes.
+// The local settings may differ, because they are copied later or not at all. The zero value means
+// that the source may remove a tombstone or a marker immediately.
 type SourceCleanup struct {
-	Known, Compacts         bool // Known says that the source has shown its cleanup policy
+	Known, Compacts         bool // Known is true if the source has reported its cleanup policy
 	DeleteRetention, MinLag time.Duration
 }
 
@@ -53,20 +55,22 @@ func CleanupOf(settings map[string]string) SourceCleanup {
 	}
 }
 
-// SetSourceCleanup tells the follower the source's settings. Call it before each call of Checked,
-// and with new values before a call of HandleFetch for which SkipsOffsets holds.
+// SetSourceCleanup sets the source's cleanup settings. Call it before each call of HandleCheck.
+// Also call it, with freshly read values, before a call of HandleFetch for which SkipsOffsets
+// returns true.
 func (f *Follower) SetSourceCleanup(c SourceCleanup) {
 	f.gaps.prevCleanup, f.gaps.cleanup = cmp.Or(f.gaps.cleanup, c), c
 }
 
-// StaleKeyRisk says that a partition may have keys that the source has deleted. The zero value says
-// that it has none.
+// StaleKeyRisk records that a partition may have keys that the source has deleted, because the
+// mirror may have missed their tombstones. The zero value means that it has no such keys.
 type StaleKeyRisk struct {
-	// Unchecked says that the keys have yet to be compared. At is then the local log's end before
-	// the first gap. It tells this suspicion from an earlier one, whose end may not be stored yet.
+	// Unchecked indicates that the keys have yet to be compared. At is then the local log end
+	// offset before the first gap. It distinguishes this risk from an earlier one whose resolution
+	// may not have been stored yet.
 	//
-	// Otherwise the keys have been compared, but the local log has some below At that the source
-	// has trimmed, so they could not be. They go when the local log start follows the source's.
+	// Otherwise the keys have been compared, except for some below At, which the source had already
+	// trimmed. Those keys are deleted when the local log start offset follows the source's.
 	Unchecked bool
 	At        int64
 }
@@ -78,28 +82,29 @@ const uncheckedKeys = "the source removed records before they were copied, and t
 type gapState struct {
 	cleanup, prevCleanup SourceCleanup // the last two readings
 	risk                 StaleKeyRisk
-	// pastRetention says that a gap of this suspicion can have held a tombstone even if the source's
-	// settings have never changed.
+	// pastRetention indicates that one of the unchecked gaps can have contained a tombstone even if
+	// the source's settings have never changed.
 	pastRetention bool
-	// compareAt is the source's end at the last gap. A comparison before the copy has got there
-	// would be wasted, because further gaps are likely.
+	// compareAt is the source's end offset at the time of the last gap. A comparison before the
+	// local log has reached it would be wasted, because further gaps are likely.
 	compareAt int64
 	// lastGap is the local log's end before the last gap. The transactions below it must have ended
 	// before a comparison, which reads only committed records.
 	lastGap    int64
-	comparison *KeyComparison            // nil until it has begun; a gap ends it
+	comparison *KeyComparison            // nil until it has begun; a gap cancels it
 	emptyAt    time.Time                 // when the local log was last given batches while it was empty
 	txnBatches map[int64]fetchedTxnBatch // by producer id
 	hasTxns    bool                      // a batch of a transaction has been fetched
-	// resumedAt is when the source last answered a check, or answered after a silence.
+	// resumedAt is when the source last responded to a check, or responded after a period of
+	// silence.
 	resumedAt time.Time
-	// gapAt is the time of the last suspect gap. comparisons counts those that have begun since the
-	// partition last went for backoffResetAfter without one.
+	// gapAt is the time of the last gap that required a key comparison. comparisons counts the
+	// comparisons that have begun since the partition last had no such gap for backoffResetAfter.
 	gapAt       time.Time
 	comparisons int
 }
 
-// SetStaleKeyRisk gives a new follower the suspicion that an earlier leader has stored.
+// SetStaleKeyRisk initializes a new follower with the risk that an earlier leader has stored.
 func (f *Follower) SetStaleKeyRisk(s StaleKeyRisk) {
 	f.gaps.risk, f.gaps.pastRetention, f.gaps.compareAt = s, s.Unchecked, unknownEnd
 }
@@ -107,7 +112,7 @@ func (f *Follower) SetStaleKeyRisk(s StaleKeyRisk) {
 // unknownEnd stands for the end of a log or a range while it is not known.
 const unknownEnd = -1
 
-// markUnchecked makes the keys unchecked, because of a gap after the local log's end.
+// markUnchecked marks the keys as unchecked, because of a gap after the end of the local log.
 func (g *gapState) markUnchecked(logEnd, sourceEnd int64, pastRetention bool) {
 	g.pastRetention = g.pastRetention || pastRetention || !g.risk.Unchecked && g.risk.At > 0
 	if !g.risk.Unchecked {
@@ -116,13 +121,13 @@ func (g *gapState) markUnchecked(logEnd, sourceEnd int64, pastRetention bool) {
 	g.lastGap, g.compareAt, g.comparison = logEnd, sourceEnd, nil
 }
 
-// StaleKeyRisk returns what the metadata should say about the partition's keys.
+// StaleKeyRisk returns the risk that the metadata should store for the partition.
 func (f *Follower) StaleKeyRisk(rules LogStartPolicy, log LogState) StaleKeyRisk {
 	switch g := &f.gaps; {
 	case g.risk.Unchecked || g.risk.At == 0:
 	case log.Start >= g.risk.At:
 		g.risk = StaleKeyRisk{}
-	case f.Verified() && !f.HasPendingTrim(rules, log): // the records are to stay after all
+	case f.Verified() && !f.HasPendingTrim(rules, log): // the records will not be trimmed after all
 		g.markUnchecked(log.End, f.source.end, true)
 	}
 	return f.gaps.risk
@@ -135,13 +140,14 @@ func (f *Follower) KeysUnchecked() bool { return f.gaps.risk.Unchecked }
 var errRiskNotStored = errors.New(
 	"the source removed records before they were copied; waiting for the gap to be recorded in the metadata log")
 
-// noteGap notes that the batches which are about to be appended have a gap. trimmed says that the
-// source's log start has passed the local end. It reports whether the batches may be appended now.
+// noteGap records that the batches which are about to be appended contain a gap. trimmed indicates
+// that the source's log start offset has passed the local log end. It reports whether the batches
+// may be appended now.
 func (f *Follower) noteGap(now time.Time, trimmed bool, log LogState, local LocalLog) bool {
 	g := &f.gaps
 	keyed := log.Compacted || g.cleanup.Compacts
-	// One response shows the source's log at one moment, so it lacks no tombstone for its own
-	// records.
+	// One response shows the source's log at a single moment, so no tombstone for its own records
+	// can be missing.
 	if log.Start == log.End || trimmed && !keyed {
 		return true
 	}
@@ -155,8 +161,8 @@ func (f *Follower) noteGap(now time.Time, trimmed bool, log LogState, local Loca
 	return log.StaleKeyRisk == g.risk
 }
 
-// writtenAfter returns a time after which the source has written all that the local log lacks. It
-// is zero if no such time is known.
+// writtenAfter returns a time after which the source wrote all records that are missing from the
+// local log. It returns zero if no such time is known.
 func (f *Follower) writtenAfter(local LocalLog) time.Time {
 	at := f.source.completeAt
 	last, err := local.Last()

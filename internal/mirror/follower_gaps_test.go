@@ -70,13 +70,14 @@ type memSource struct {
 
 func (s memSource) OpenTxns() []OpenTxn { return s.open }
 
-// compactedFixture is a following of a compacted topic, which also runs the checks that gaps need.
+// compactedFixture is a followerFixture for a compacted topic, which also runs the checks that gaps
+// require.
 type compactedFixture struct {
 	*followerFixture
 	rules     LogStartPolicy
 	retention time.Duration // the source's delete.retention.ms
-	compacts  bool          // the source does, even if the copy does not
-	stillOpen []OpenTxn     // what the source says about its producers
+	compacts  bool          // the source compacts, even if the mirror topic does not
+	stillOpen []OpenTxn     // the open transactions that the source reports
 }
 
 func newCompactedFixture(t *testing.T) *compactedFixture {
@@ -233,7 +234,8 @@ func TestKeyComparisonFindsExactlyTheDeletedKeys(t *testing.T) {
 	}
 }
 
-// A copy whose keys are not compared yet has not caught up and is not cut over, under any leader.
+// A partition whose keys have not been compared yet is not caught up and cannot be cut over, under
+// any leader.
 func TestGapIsAppendedOnlyAfterStaleKeyRiskIsStored(t *testing.T) {
 	c := newCompactedFixture(t)
 	c.put("a=1", "a=2", "b=1")
@@ -242,7 +244,7 @@ func TestGapIsAppendedOnlyAfterStaleKeyRiskIsStored(t *testing.T) {
 	if c.KeysUnchecked() {
 		t.Error("a gap in the first response makes the partition suspect")
 	}
-	for range 2 { // the second time, the metadata still has the first suspicion
+	for range 2 { // the second time, the metadata still has the first risk
 		c.put("c=1", "c=2")
 		c.clean(c.source.end - 2)
 		r := FetchResponse{Request: c.NextRequest(c.local.State()), End: c.source.end, Records: c.source.batches[len(c.source.batches)-1]}

@@ -6,20 +6,24 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// Some sources use offsets for batches that no consumer gets: Redpanda begins each transaction with
-// one. If those gaps made a partition suspect, every transaction would have it read again. So a gap
-// between whole batches is no suspicion if the source's cleaner cannot have made it:
+// Some sources use offsets for batches that no consumer receives: Redpanda begins each transaction
+// with such a batch. If those gaps triggered a key comparison, every transaction would cause the
+// partition to be read again. A gap between whole batches is therefore ignored if the source's log
+// cleaner cannot have caused it, which is true in two cases:
 //
-//   - The source did not compact the topic before or after the gap. As it may have in between, the
-//     copy must also have been following closely, or transactions must account for the offsets.
-//   - The source compacts the topic, and it has transactions. The copy was following closely, and
-//     the offsets are younger than delete.retention.ms was before and after them.
+//   - The source did not compact the topic before or after the gap. Because it may have done so in
+//     between, the mirror must also have been in sync, or transactions must account for the
+//     offsets.
+//   - The source compacts the topic, and the topic has transactions. The mirror was in sync, and
+//     the offsets are younger than the value of delete.retention.ms both before and after the gap.
 
-// inSyncWindow is how recently the copy must have been complete, without an interruption since. It is
-// too short to change a topic's settings, have its log cleaned twice, and change them back.
+// inSyncWindow is how recently the mirror must have been caught up, without an interruption since,
+// to count as in sync. It is too short for anyone to change a topic's settings, have its log
+// cleaned twice, and change them back.
 const inSyncWindow = 5 * time.Second
 
-// onlyHiddenOffsets reports whether the gaps among the collected batches are of that harmless kind.
+// onlyHiddenOffsets reports whether the gaps among the collected batches are only offsets that the
+// source hides from consumers.
 func (f *Follower) onlyHiddenOffsets(now time.Time, a *fetchedBatches, log LogState) bool {
 	g, shape := &f.gaps, summarizeGaps(a.out, log.End)
 	if a.owned || shape.compacted || !g.cleanup.Known || !g.prevCleanup.Known {
@@ -38,7 +42,7 @@ func (f *Follower) onlyHiddenOffsets(now time.Time, a *fetchedBatches, log LogSt
 type gapSummary struct {
 	skipped    int64 // the offsets that belong to no batch
 	txnBatches int64 // the batches and markers of transactions
-	compacted  bool  // a batch lacks some of its records, so a cleaner has been at work
+	compacted  bool  // a batch is missing some of its records, so the log cleaner has run
 }
 
 // summarizeGaps examines the batches of p, which continue a log at the offset next.
@@ -55,5 +59,6 @@ func summarizeGaps(p []byte, next int64) (s gapSummary) {
 	return s
 }
 
-// SkipsOffsets reports whether the records that were fetched at an offset lack whole batches.
+// SkipsOffsets reports whether whole batches are missing from the records that were fetched at an
+// offset.
 func SkipsOffsets(records []byte, from int64) bool { return summarizeGaps(records, from).skipped > 0 }

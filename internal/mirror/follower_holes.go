@@ -8,13 +8,16 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// Offsets that the local log has merely filled in are unproven until the source shows that it has no
-// records there either. If it has one, the partition fails, and a recovery copies it again from
-// there. The fillers themselves say what to ask for, so the metadata stores nothing:
+// A filler is an empty batch that covers offsets without records. Such offsets are unverified until
+// the source shows that it has no records there either. If the source does have one, the partition
+// fails, and a recovery copies it again from that offset. The fillers themselves identify the
+// offsets to request, so the metadata stores nothing. Fillers that need verification have two
+// causes:
 //
-//   - After empty responses, the follower fills a compacted log up to the source's end. Its fetches
-//     go on from the start of those fillers until the source sends a batch. So no record follows
-//     an unproven filler, and a new leader finds them all at the log's end.
+//   - After empty responses, the follower fills a compacted log up to the source's end offset. It
+//     keeps fetching from the start of those fillers until the source sends a batch. No record
+//     therefore follows an unverified filler, and a new leader finds all of them at the end of the
+//     log.
 //   - A repair leaves fillers anywhere within LogState.Holes. A HoleCheck reads only that range.
 
 // noFillers is above every offset.
@@ -80,8 +83,8 @@ func firstRecordIn(p Page, r incomplete.Range) (found, next int64, err error) {
 	return found, next, err
 }
 
-// withHole makes the recovery from a step's failure begin at an earlier hole that lies within the
-// source's log, so that the user need not recover twice.
+// withHole moves a step's failure back to an earlier hole that lies within the source's log, so
+// that the recovery begins there and the user need not recover twice.
 func withHole(s Step, r CheckResponse, local LocalLog) Step {
 	log := local.State()
 	at := max(log.Holes.From, log.Start, r.Start)
@@ -104,15 +107,17 @@ func fillersOf(p Page) (all []incomplete.Range) {
 	return all
 }
 
-// sourceHasHole ends the reason of a failure whose recovery also discards older records. It must not
-// change, because the recovery reads it from the reason that is stored in the metadata.
+// sourceHasHole is the suffix of the reason of a failure whose recovery also discards older
+// records. It must not change, because the recovery looks for it in the reason that is stored in
+// the metadata.
 const sourceHasHole = "; this copy may also have records that a repair of the source has given up"
 
-// NoteSourceHole adds to a failure that its recovery would discard records in whose place the
-// source's log has a hole. The source's offsets do not show that, only its batches do.
+// NoteSourceHole extends the failure's text if its recovery would discard records at offsets where
+// the source's log has a hole. The source's offsets do not reveal that; only its batches do.
 //
-// The recovery of a repaired copy is meant to bring records back, so all that it would replace is
-// read. Otherwise the user is told of a loss anyway, and only the front of the log is read.
+// Recovering a repaired partition is meant to restore records, so the whole range that the recovery
+// would replace is read. In other cases the user is warned of a loss anyway, and only the beginning
+// of the log is read.
 func (f *Failure) NoteSourceHole(local LocalLog, source SourceLog) {
 	log := local.State()
 	replaced, repaired := incomplete.Range{From: f.At, To: log.End}, f.Reason == Diverged && !log.Holes.Empty()
@@ -153,13 +158,13 @@ func fillsHole(local LocalLog, source SourceLog, r incomplete.Range) (bool, erro
 	return false, nil
 }
 
-// A HoleCheck asks the source for the offsets that repairs of the local log have given up. One
-// goroutine uses it, and needs no lock of the Follower for that.
+// A HoleCheck asks the source whether it still has records at the offsets that were lost in repairs
+// of the local log. It is used by one goroutine, which does not need the Follower's lock for that.
 type HoleCheck struct {
 	unread incomplete.Range   // of the local log
-	holes  []incomplete.Range // found there, and not proven yet
+	holes  []incomplete.Range // found in the local log, and not verified yet
 
-	// NoHoles says that the local log has shown no hole, as after a recovery.
+	// NoHoles indicates that no hole was found in the local log, as after a recovery.
 	NoHoles bool
 	Failure *Failure
 }
@@ -178,7 +183,7 @@ func (f *Follower) HoleCheck(log LogState) *HoleCheck {
 	return f.holes
 }
 
-// FinishHoleCheck takes the result of the HoleCheck, which is done.
+// FinishHoleCheck applies the result of the completed HoleCheck.
 func (f *Follower) FinishHoleCheck() { f.holesVerified = f.holes.Failure == nil }
 
 // Step reads one page of either log. After an error, such as ErrNothingYet, the caller tries again

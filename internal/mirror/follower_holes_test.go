@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// repair gives up records of a log that has one batch for each offset.
+// repair drops records from a log that has one batch for each offset.
 func (l *memLog) repair(offsets ...int64) {
 	for _, at := range offsets {
 		l.batches[at], l.holes = batch.NewFiller(at, at+1, 0), l.holes.Span(incomplete.Range{From: at, To: at + 1})

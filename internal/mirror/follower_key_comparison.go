@@ -10,35 +10,37 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// A KeyComparison finds out whether the local log has a key that the source has deleted. Both logs
-// are written and compacted meanwhile, so they differ in many records, and a table of all keys
-// would not fit in memory. But a shared record has the same offset in both logs. So the logs are
-// merged by offset, and only the keys that are in doubt are remembered:
+// A KeyComparison determines whether the local log has a key that the source has deleted. Both logs
+// are written and compacted while it runs, so they differ in many records, and a table of all keys
+// would not fit in memory. However, a record that both logs have is at the same offset in both. The
+// logs are therefore merged by offset, and only the suspect keys are kept in memory. There are
+// three phases:
 //
-//	merging     A key comes into doubt by a value that only the local log has, or by a tombstone
-//	            that only the source has. A later local record of the key ends the doubt.
-//	following   The rest of the local log is read for such records, until it has all that the
-//	            source had. The source may have compacted a value because of one of them.
-//	confirming  The local log is read again for the keys that are left, because its own cleaner may
-//	            have removed a value and its tombstone meanwhile.
+//   - merging: A key becomes suspect because of a value that only the local log has, or a tombstone
+//     that only the source has. A later local record with the same key clears it.
+//   - catchingUp: The rest of the local log is searched for such records, until it has everything
+//     that the source had. The source may have compacted a value away because of one of them.
+//   - confirming: The local log is read again for the remaining suspects, because the local log
+//     cleaner may have removed a value and its tombstone in the meantime.
 //
-// If too many keys are in doubt, the merge stops early and goes on after the other two phases. So
-// memory is bounded, and the source is read once. Only committed records count. One goroutine uses
-// a KeyComparison, and needs no lock of the Follower for it.
+// If there are too many suspects, the merge stops early and resumes after the other two phases.
+// Memory is therefore bounded, and the source is read only once. Only committed records count. A
+// KeyComparison is used by one goroutine, which does not need the Follower's lock for that.
 type KeyComparison struct {
 	phase comparisonPhase
-	// The merge is done below merged, and ends at end. The other phases have read the local log
-	// below next, and the following ends at until. Both ends may be unknownEnd.
+	// The merge is complete below merged, and stops at end. The other phases have read the local
+	// log below next, and the catchingUp phase stops at until. Both end and until may be
+	// unknownEnd.
 	merged, end int64
 	next, until int64
 
 	source   sourceRecords
 	suspects map[keyDigest]suspectKey
 	maxKeys  int
-	trimmed  bool // the values below the source's log start are in doubt too
+	trimmed  bool // values below the source's log start offset are suspect too
 
 	deleted      int64 // the offset of a record whose key the source has deleted; -1 for none
-	unverifiedTo int64 // the offset after the last trimmed record whose key is still in doubt
+	unverifiedTo int64 // the offset after the last trimmed record whose key is still suspect
 }
 
 type comparisonPhase int8
@@ -53,7 +55,7 @@ const (
 // maxSuspectKeys bounds the memory of a comparison to about 30 MB.
 const maxSuspectKeys = 400_000
 
-// keyDigest stands for a key. Nobody can craft keys with the same digest.
+// keyDigest is a cryptographic hash of a key, so nobody can craft two keys with the same digest.
 type keyDigest [16]byte
 
 func digestOf(key []byte) keyDigest {
@@ -61,23 +63,23 @@ func digestOf(key []byte) keyDigest {
 	return keyDigest(sum[:len(keyDigest{})])
 }
 
-// suspectKey says why the source may have deleted a key.
+// suspectKey records why the source may have deleted a key.
 type suspectKey struct {
 	offset  int64 // of the record that only one log has
-	trimmed bool  // it lies below the source's log start, which proves nothing
+	trimmed bool  // the record is below the source's log start, which is inconclusive
 	live    bool  // the confirmation has found a local value of the key, and no tombstone after it
 }
 
-// Each comparison reads the whole partition, and the next gap makes it worthless. So a repeated one
-// waits for a time without gaps, which doubles with each repetition.
+// Each comparison reads the whole partition, and the next gap invalidates it. A repeated comparison
+// therefore waits for a period without gaps, which doubles with each repetition.
 const (
 	minComparisonBackoff = 3 * time.Second
 	maxDoublings         = 8
 	backoffResetAfter    = time.Hour
 )
 
-// InComparisonBackoff reports whether it is too early to call KeyComparison. A cut-over waits no longer
-// than it does for the source to stand still.
+// InComparisonBackoff reports whether it is too early to call KeyComparison. During a cutover, the
+// backoff is only QuietPeriod, for which the cutover must wait anyway.
 func (f *Follower) InComparisonBackoff(now time.Time, cutover bool) bool {
 	g := &f.gaps
 	if g.comparison != nil || g.comparisons == 0 {
@@ -90,16 +92,16 @@ func (f *Follower) InComparisonBackoff(now time.Time, cutover bool) bool {
 	return now.Sub(g.gapAt) < backoff
 }
 
-// KeyComparison returns the comparison that is to run now, or nil. Call it before each step,
-// because a new gap ends a comparison, and a later one begins anew.
+// KeyComparison returns the comparison that should run now, or nil. Call it before each step,
+// because a new gap cancels a comparison, and the next one starts from the beginning.
 func (f *Follower) KeyComparison(log LogState) *KeyComparison {
 	g := &f.gaps
 	if !g.risk.Unchecked || !f.Verified() {
 		return nil
 	}
 	if g.compareAt == unknownEnd {
-		// The suspicion is inherited, so its last gap is unknown. But a transaction that is still
-		// open at the source can precede only a gap that a trim has made.
+		// An earlier leader stored the risk, so its last gap is unknown. But a transaction that is
+		// still open at the source can precede only a gap that a trim has caused.
 		g.compareAt, g.lastGap = f.source.end, min(log.End, f.source.start)
 	}
 	if g.comparison == nil && log.HighWatermark >= min(g.compareAt, f.source.end) && log.Stable >= g.lastGap {
@@ -111,8 +113,8 @@ func (f *Follower) KeyComparison(log LogState) *KeyComparison {
 	return g.comparison
 }
 
-// FinishComparison takes the result of a comparison that is done. It returns the failure of the partition,
-// or nil. It ignores a comparison that a gap has ended.
+// FinishComparison applies the result of a completed comparison. It returns the partition's
+// failure, or nil. It ignores a comparison that a gap has cancelled.
 func (f *Follower) FinishComparison(c *KeyComparison, rules LogStartPolicy, log LogState) *Failure {
 	g := &f.gaps
 	var text string
@@ -178,8 +180,9 @@ func (c *KeyComparison) merge(log LogState, local LocalLog, source SourceLog) er
 	})
 }
 
-// skipSourceBelow passes the source's records below an offset, which the local log lacks. A
-// tombstone among them was missed, if another replica of the source removed it first.
+// skipSourceBelow consumes the source's records below an offset, which the local log does not have.
+// A tombstone among them was missed, which happens if another replica of the source removed it
+// first.
 func (c *KeyComparison) skipSourceBelow(offset int64, source SourceLog) error {
 	for {
 		r, err := c.source.peek(offset-1, source)
@@ -269,7 +272,7 @@ func readKeys(local LocalLog, next *int64, end int64, do func(*batch.Record) err
 
 // sourceRecords reads the source's committed records that have a key, ordered by offset.
 type sourceRecords struct {
-	records    []sourceRecord     // read, and not passed yet
+	records    []sourceRecord     // read, but not consumed yet
 	holes      []incomplete.Range // the fillers of the last read
 	next       int64              // the offset of the next read
 	start, end int64              // the highest log start and high watermark that the source has reported
@@ -309,8 +312,8 @@ func (s *sourceRecords) peek(last int64, source SourceLog) (*sourceRecord, error
 	return &s.records[0], nil
 }
 
-// take passes the record at an offset, and reports whether the source has it. The earlier records
-// must have been passed.
+// take consumes the record at an offset, and reports whether the source has it. The earlier records
+// must have been consumed.
 func (s *sourceRecords) take(offset int64, source SourceLog) (bool, error) {
 	r, err := s.peek(offset, source)
 	if r != nil {

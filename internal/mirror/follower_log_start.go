@@ -2,16 +2,18 @@ package mirror
 
 import "time"
 
-// The local log start follows the source's, but one mistaken deletion at the source must not empty
-// the copy too. So a new log start of the source is first stored with the time at which it was
-// seen, and is applied only after karst.mirror.delete.delay.ms. It is stored in the metadata, so
-// that a restart or an election neither loses it nor restarts its delay. A partition has one
-// pending start at a time, so a log start that moves all day costs one metadata write per delay.
-// Records are thus deleted here between one and two delays after the source has deleted them.
+// The local log start offset follows the source's, but one accidental deletion at the source must
+// not also empty the mirror topic. A new log start offset of the source is therefore first stored
+// together with the time at which it was seen, and is applied only after
+// karst.mirror.delete.delay.ms. It is stored in the metadata, so that a restart or a leader
+// election neither loses it nor restarts its delay. A partition has only one pending log start at a
+// time, so a log start that advances all day costs one metadata write per delay. Records are thus
+// deleted locally between one and two delays after the source has deleted them.
 
-// EffectiveDelay returns how long before now a deletion must have been seen for it to be due. The delay
-// gives a person time to notice a mistake, so only time in which this cluster has run counts. cutoff
-// returns the time since which it has run for a duration.
+// EffectiveDelay returns how long before now a deletion must have been seen for it to be due. The
+// delay gives an operator time to notice a mistake, so time during which this cluster was down does
+// not count. cutoff returns the point in time since which the cluster has accumulated the given
+// uptime.
 func EffectiveDelay(now time.Time, delay time.Duration, cutoff func(time.Duration) time.Time) time.Duration {
 	if delay <= 0 {
 		return 0
@@ -26,8 +28,9 @@ type PendingStart struct {
 	Since  time.Time
 }
 
-// NextLogStart returns the offset to which the local log start may rise now, and the pending start that the
-// caller should store in place of pending. The delay counts only for a start that was stored.
+// NextLogStart returns the offset to which the local log start may advance now, and the pending log
+// start that the caller should store in place of pending. The delay runs only for a pending log
+// start that has been stored.
 func (f *Follower) NextLogStart(now time.Time, rules LogStartPolicy, pending PendingStart, log LogState) (int64, PendingStart) {
 	if f.phase != copying {
 		return log.Start, pending
@@ -54,8 +57,8 @@ func (f *Follower) NextLogStart(now time.Time, rules LogStartPolicy, pending Pen
 	return max(log.Start, min(to, log.HighWatermark)), pending
 }
 
-// HasPendingTrim reports whether a later call of Trim may move the log start even if nothing changes at
-// the source.
+// HasPendingTrim reports whether a later call of NextLogStart may advance the log start offset even
+// if nothing changes at the source.
 func (f *Follower) HasPendingTrim(rules LogStartPolicy, log LogState) bool {
 	return f.source.start > log.Start && (rules.AppliesTo(log) || f.startWhileEmpty > log.Start)
 }

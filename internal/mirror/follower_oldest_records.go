@@ -8,24 +8,25 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// Fetches go on from the end of the local log, so a log that starts above the source's never gets
-// the records below its start. That is right if the local retention has deleted them. It is a loss
-// if this site had trimmed them by mistake before the topic was adopted, or if the retention has
-// been raised since. So each check also asks the source for its first record that the local
-// retention would keep. A copy that starts above that record is not complete.
+// Fetching continues from the end of the local log, so a log that starts above the source's never
+// receives the records below its start. That is correct if local retention has deleted them. It is
+// a loss if they were trimmed here by mistake before the topic was adopted, or if the retention has
+// been increased since. Each check therefore also requests the source's first record that local
+// retention would keep. A mirror partition that starts above that record is incomplete.
 
 // oldestRecords is what the last check has found about the records below the local log start.
 type oldestRecords struct {
-	from, to  int64     // the source has the offsets from from up to to, and the copy should have them
+	from, to  int64     // the range of offsets that the source has and the local log should have
 	retention Retention // of the local log, at the check
-	start     int64     // likewise
-	// A check right after a change of the retention is early: a deletion by the old one may follow.
-	// It is outdated once the retention has changed, even if that has changed back.
+	start     int64     // the local log start offset at the check
+	// early indicates that the check ran right after a change of the retention, so a deletion under
+	// the previous retention may still follow. outdated indicates that the retention has changed
+	// since the check, even if it has changed back.
 	early, outdated bool
 }
 
-// RetentionCutoff returns the timestamp for CheckResponse.FirstRetained, if a check must ask for that offset.
-// sourceStart is the log start that the source has just reported.
+// RetentionCutoff returns the timestamp to look up for CheckResponse.FirstRetained, and whether a
+// check must look it up. sourceStart is the log start offset that the source has just reported.
 func RetentionCutoff(now time.Time, sourceStart int64, log LogState) (millis int64, ask bool) {
 	millis, ask = log.Retention.RetainsSince(now, log)
 	return millis, ask && sourceStart < log.Start
@@ -50,8 +51,8 @@ func (o oldestRecords) addTo(s Step) Step {
 	return s
 }
 
-// missingOldest counts the offsets below the local log start that the copy should have, as far as the
-// source still has them.
+// missingOldest counts the offsets below the local log start that the partition should have, and
+// that the source still has.
 func (f *Follower) missingOldest() int64 {
 	return max(0, f.oldest.to-max(f.oldest.from, f.source.start))
 }
@@ -60,14 +61,14 @@ func (f *Follower) missingOldest() int64 {
 // source's and the last check does not cover a change of its retention.
 func (f *Follower) OldestUnchecked(log LogState) bool { return f.oldestUnverified(log) && f.Verified() }
 
-// oldestUnverified is OldestUnchecked, but also holds while that check is under way.
+// oldestUnverified is like OldestUnchecked, but is also true while that check is in progress.
 func (f *Follower) oldestUnverified(log LogState) bool {
 	o := &f.oldest
 	o.outdated = o.outdated || o.retention != log.Retention
 	return f.source.start < log.Start && (o.outdated || o.early && o.start < log.Start)
 }
 
-// ExplainMissingOldest explains Progress.MissingOldest to the user of the named mirror.
+// ExplainMissingOldest describes Progress.MissingOldest to the user of the named mirror.
 func ExplainMissingOldest(p Progress, mirror string) string {
 	return fmt.Sprintf("the mirror partition starts at offset %d, but the source still has %d earlier offsets that "+
 		"are within this cluster's retention limits; run `kctl mirror recover %s` to copy the partition again",

@@ -8,11 +8,12 @@ import (
 
 // sourceEnds is what a follower has learned about the source's log, and when.
 //
-// It gives the lag in time: for how long the source may have had records that the copy lacks. The
-// timestamps of records do not suffice for that, because producers choose them. So the follower
-// notes the source's end and the time as a goal. Once the local log reaches the goal, the copy is
-// known to be complete up to that time, and the source's end becomes the next goal. This also works
-// for a copy of a busy topic, which never quite reaches the source's end.
+// It is used to compute the time lag: for how long the source may have had records that the local
+// log is missing. Record timestamps are not sufficient for that, because producers choose them. The
+// follower therefore records the source's end offset and the current time as a goal. Once the local
+// log reaches the goal, it is known to be complete up to that time, and the source's new end offset
+// becomes the next goal. This also works for a busy topic, whose mirror never quite reaches the
+// source's end.
 type sourceEnds struct {
 	known       bool
 	start, end  int64
@@ -44,7 +45,7 @@ func (s *sourceEnds) updateCompleteAt(logEnd int64) {
 func (f *Follower) noteSourceOffsets(now time.Time, start, end int64, log LogState) {
 	s := &f.source
 	s.updateCompleteAt(log.End)
-	if now.Sub(s.respondedAt) >= inSyncWindow { // the response may have been under way for all that time
+	if now.Sub(s.respondedAt) >= inSyncWindow { // the response may have been in transit for all that time
 		f.gaps.resumedAt = now
 	}
 	if !s.known || log.End >= s.goal {
@@ -56,17 +57,17 @@ func (f *Follower) noteSourceOffsets(now time.Time, start, end int64, log LogSta
 	}
 }
 
-// NoteUnchanged tells the follower that the source answered a fetch at the given time and left this
-// partition out. In a fetch session (KIP-227), that means that the partition has not changed.
+// NoteUnchanged records that the source responded to a fetch at the given time and omitted this
+// partition. In a fetch session (KIP-227), that means that the partition has not changed.
 func (f *Follower) NoteUnchanged(at time.Time) {
 	if f.source.known && at.After(f.source.respondedAt) {
 		f.source.respondedAt = at
 	}
 }
 
-// NoteEndOffset tells the follower the source's high watermark at the given time, which the caller has
-// asked for because it cannot fetch. An offset below the known one is ignored: only a check can say
-// what that means.
+// NoteEndOffset records the source's high watermark at the given time, which the caller has
+// requested because it cannot fetch. An offset below the known one is ignored, because only a check
+// can determine what it means.
 func (f *Follower) NoteEndOffset(at time.Time, end int64, log LogState) {
 	s := &f.source
 	if !s.known || end < s.end {
@@ -86,7 +87,7 @@ func (f *Follower) Behind(log LogState) bool {
 	return f.phase != checking && f.source.end > f.NextRequest(log).From
 }
 
-// Progress says how far one partition has been copied, as its local leader knows it.
+// Progress describes how far one partition has been copied, according to its local leader.
 type Progress struct {
 	Topic     string
 	Partition int32
@@ -94,8 +95,8 @@ type Progress struct {
 
 	Start, End, HighWatermark int64 // of the local log
 
-	// Known is false until the source has answered this leader. Until then, the fields from here to
-	// BytesLeft mean nothing.
+	// Known is false until the source has responded to this leader. Until then, the fields from
+	// here to BytesLeft are undefined.
 	Known                  bool
 	SourceStart, SourceEnd int64
 	RespondedAt            time.Time
@@ -103,22 +104,24 @@ type Progress struct {
 	Lag                    time.Duration // for how long the source may have had uncopied records; -1 unknown
 	BytesLeft              int64         // an estimate; -1 unknown
 
-	// Verified says that the local log is known to be a prefix of the source's log, in the source's
-	// current leader epoch.
+	// Verified indicates that the local log is known to be a prefix of the source's log, in the
+	// source's current leader epoch.
 	Verified bool
-	// KeysUnchecked says that the local log may have keys that the source has deleted; see
+	// KeysUnchecked indicates that the local log may have keys that the source has deleted; see
 	// StaleKeyRisk.
 	KeysUnchecked                    bool
 	BytesCopied                      int64 // since this broker became the leader
 	BytesPerSecond, RecordsPerSecond float64
 	Missed                           int64 // offsets that the source deleted before they were copied
 
-	// MissingOldest counts the source's offsets below the local log start that the local retention would
-	// keep. They are part of LagRecords, and only copying the partition again brings them.
+	// MissingOldest counts the source's offsets below the local log start that local retention
+	// would keep. They are included in LagRecords, and can be fetched only by copying the partition
+	// again.
 	MissingOldest int64
 
 	// Unexpired counts the offsets below PendingStart that the topic's retention would still keep.
-	// Unassessed says that it has yet to be counted for the source's newest log start.
+	// Unassessed indicates that Unexpired has not been computed yet for the source's latest log
+	// start offset.
 	Unexpired  int64
 	Unassessed bool
 	// PendingStart is the source's log start if the local log start is lower and will follow it, and
@@ -128,8 +131,8 @@ type Progress struct {
 	Problem      string // why the partition is not being copied; "" if all is well
 }
 
-// sourceSilenceTimeout is how long the source may give no answer before a copy that was complete no longer
-// reports a lag of zero.
+// sourceSilenceTimeout is how long the source may fail to respond before a partition that was
+// caught up stops reporting a lag of zero.
 const sourceSilenceTimeout = 15 * time.Second
 
 // Progress returns the offsets of the local log and the source, and the lag between them.
@@ -172,7 +175,7 @@ func (f *Follower) Progress(now time.Time, log LogState) Progress {
 	return p
 }
 
-// meterWindow is the time over which a RateMeter takes its rates.
+// meterWindow is the period over which a RateMeter computes its rates.
 const meterWindow = 5 * time.Second
 
 // RateMeter measures how many bytes and records a partition copies per second. It averages over the

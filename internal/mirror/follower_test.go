@@ -83,8 +83,8 @@ type followerFixture struct {
 	source, local  memLog
 	now            time.Time
 	missed         int64
-	noEpochs       bool // the source answers as one with old message formats
-	multiPartition bool // every fetch names other partitions too, so Conclusive is false
+	noEpochs       bool // the source responds like one with old message formats
+	multiPartition bool // every fetch includes other partitions, so Conclusive is false
 }
 
 func newFollowerFixture(t *testing.T) *followerFixture {
@@ -303,7 +303,8 @@ func TestFollowerCopiesNoRecordThatItCountsAsMissed(t *testing.T) {
 	}
 }
 
-// The log start does not hide such records for good, because a crash or an election can lose it.
+// The log start offset does not hide such records permanently, because a crash or an election can
+// reset it.
 func TestFirstCopiedBatchOmitsRecordsBelowSourceLogStart(t *testing.T) {
 	c := newFollowerFixture(t)
 	c.source.write(0, 10, "a")

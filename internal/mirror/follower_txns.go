@@ -8,15 +8,16 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// A gap may have held the marker of a transaction that is open in the local log. The outcome of
-// that transaction is then unknown, and the producer's next marker or the end of the copy would
-// make one up. So such a gap is not appended, and the partition fails instead.
+// A gap may have contained the marker of a transaction that is open in the local log. The outcome
+// of that transaction is then unknown, and the producer's next marker or the end of mirroring would
+// assign it an arbitrary one. Such a gap is therefore not appended, and the partition fails
+// instead.
 //
-// To fail at every gap would make a compacted topic with transactions impossible to copy, because a
-// response often ends inside a transaction. But a cleaner removes a marker only delete.retention.ms
-// after the last batch of its transaction. So the gap has not held the marker if the source had
-// such a batch less than that time ago, or still has one, or if the transaction is still open
-// there.
+// Failing at every gap would make it impossible to mirror a compacted topic with transactions,
+// because a response often ends inside a transaction. However, the log cleaner removes a marker
+// only delete.retention.ms after it has removed the last batch of the transaction. The gap
+// therefore did not contain the marker if the source had such a batch less than that time ago, if
+// it still has one, or if the transaction is still open there.
 
 // OpenTxn is a transaction that has records in a log, and no marker yet.
 type OpenTxn struct {
@@ -24,7 +25,7 @@ type OpenTxn struct {
 	First      int64 // the offset of its first batch
 }
 
-// fetchedTxnBatch says when the source last sent a batch of a producer's transaction.
+// fetchedTxnBatch records when the source last sent a batch of a producer's transaction.
 type fetchedTxnBatch struct {
 	offset      int64
 	at          time.Time
@@ -75,9 +76,9 @@ func (f *Follower) checkOpenTxns(now time.Time, p []byte, trimmed bool, log LogS
 }
 
 // beforeMarker examines the batches of p, which continue a log at the offset next, up to a
-// producer's first marker. gap says that a batch is missing there; a marker is a batch of its own,
-// so records that are missing within a batch do not count. emptied says that the cleaner has left
-// only the header of that marker.
+// producer's first marker. gap indicates that a batch is missing in that range. A marker is always
+// a separate batch, so records that are missing within a batch do not count. emptied indicates that
+// the log cleaner has left only the header of the marker.
 func beforeMarker(p []byte, next, producerID int64) (gap, emptied bool) {
 	eachBatch(p, func(b batch.Batch) bool {
 		gap = gap || b.BaseOffset() > next || b.IsFiller() && b.ProducerID() < 0
@@ -150,8 +151,8 @@ func (c *OpenTxnCheck) failure(t OpenTxn, local LocalLog) *Failure {
 
 var errMarkerFound = errors.New("the batch is a marker")
 
-// truncationReopens reports whether a truncation of the open transactions may take the marker of an
-// earlier one, which the source may no longer have either.
+// truncationReopens reports whether truncating the open transactions may also remove the marker of
+// an earlier transaction, which the source may no longer have either.
 func (c *OpenTxnCheck) truncationReopens(local LocalLog) bool {
 	for from := c.first; from < c.log.End; {
 		page, err := local.Read(from, false)

@@ -12,16 +12,17 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// FreezeRejections has, by topic, why the source does not let it be frozen.
+// FreezeRejections maps each topic that the source does not allow to be frozen to the reason.
 type FreezeRejections map[string]string
 
-// NeedsAlterConfigs is the one reason in FreezeRejections that a permission removes.
+// NeedsAlterConfigs is the only reason in FreezeRejections that can be fixed by granting a
+// permission.
 const NeedsAlterConfigs = "the mirror's user needs AlterConfigs"
 
-// First returns the topic that stands for all in a message. r must not be empty.
+// First returns the topic that represents all rejected topics in a message. r must not be empty.
 func (r FreezeRejections) First() string { return slices.Min(slices.Collect(maps.Keys(r))) }
 
-// Topics names the refused topics.
+// Topics describes the rejected topics for a message.
 func (r FreezeRejections) Topics() string {
 	if len(r) == 1 {
 		return "topic " + r.First()
@@ -29,7 +30,8 @@ func (r FreezeRejections) Topics() string {
 	return fmt.Sprintf("topic %s and %d more", r.First(), len(r)-1)
 }
 
-// Explain says why a cut-over cannot freeze the topics that were tried, and what to do instead.
+// Explain returns a message that explains why a cutover cannot freeze the topics that were tried,
+// and what to do instead.
 func (r FreezeRejections) Explain(m *metadata.Mirror, tried []string) string {
 	text := fmt.Sprintf("%s cannot be frozen: %s; ", r.Topics(), r[r.First()])
 	if r[r.First()] == NeedsAlterConfigs {
@@ -68,8 +70,9 @@ func patternsFor(names, avoided []string) (patterns []string) {
 	return slices.Compact(patterns)
 }
 
-// CheckFrozen refuses a freeze of topics whose copy has ended without one, since only a running
-// cut-over freezes. lifted are the topics that the source shows as no longer frozen.
+// CheckFrozen rejects a freeze of topics whose mirroring has ended without one, because only a
+// running cutover can freeze a topic. lifted lists the topics that the source reports as no longer
+// frozen.
 func (t Target) CheckFrozen(lifted []string) error {
 	for _, mt := range t.topicsInState(metadata.MirrorStopped) {
 		if !t.isDeletedLocally(mt) && (!mt.Frozen || slices.Contains(lifted, mt.Name)) {
@@ -81,7 +84,8 @@ func (t Target) CheckFrozen(lifted []string) error {
 	return nil
 }
 
-// overwrittenLimits names the topics that were frozen before this mirror could copy their size limit.
+// overwrittenLimits reports the topics that were frozen before this mirror could copy their
+// max.message.bytes.
 func (o Observed) overwrittenLimits() []kctlmsg.MissingItem {
 	names := slices.DeleteFunc(slices.Clone(o.Topics), func(name string) bool {
 		mt, known := o.Mirror.Topic(name)

@@ -10,13 +10,13 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// The settings of a group decide which records it is given, so they are copied with its offsets.
-// A mirror stores the groups whose settings it has copied, but not which settings those were. A
-// group that belongs to the source therefore gets exactly the source's settings, and that also
-// removes what the source has removed, whenever it did. A group that is in use here only gets those
-// that it lacks.
+// A group's settings determine which records it receives, so they are copied together with its
+// offsets. A mirror stores the groups whose settings it has copied, but not which settings those
+// were. A group that is active only at the source therefore gets exactly the source's settings,
+// which also removes any setting that the source has removed at any time. A group that is in use
+// locally gets only the settings that it does not have yet.
 
-// GroupSettings are the settings that a group itself sets at the source.
+// GroupSettings are the settings that are explicitly set on a group at the source.
 type GroupSettings struct {
 	Group    string
 	Values   Fact[map[string]string]
@@ -57,8 +57,8 @@ func (s GroupSettings) Change(v controller.View) (change metadata.SetConfigs, sk
 	if whole, err := v.AlterConfigs(controller.ConfigChange{Resource: resource, Ops: all}); err == nil {
 		return whole, skipped
 	}
-	// One refused value must not keep the others out. Two values can depend on each other, so a
-	// refused one gets a second try after the others.
+	// One rejected value must not prevent the others from being set. Two values can depend on each
+	// other, so a rejected value is tried again after the others.
 	var accepted []controller.ConfigOp
 	accept := func(op controller.ConfigOp) error {
 		next, err := v.AlterConfigs(controller.ConfigChange{Resource: resource, Ops: append(slices.Clip(accepted), op)})

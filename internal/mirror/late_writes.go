@@ -10,13 +10,15 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A topic whose copy has ended gets nothing more from the source, although the source may still
-// take writes: from a forgotten producer, or from all of them if the failover was a rehearsal. So
-// the controller counts what the source gains, and no later cut-over calls such a topic done.
+// A topic whose mirroring has ended receives nothing more from the source, although the source may
+// still accept writes: from a producer that was not migrated, or from all producers if the failover
+// was a drill. The controller therefore counts these late writes, and no later cutover reports such
+// a topic as complete.
 
-// WatchedForLateWrites lists the stopped topics that the controller checks for late writes at the source. A
-// topic is watched for LateWriteWindow after it was cut over, or opened again by `kctl mirror back
-// --cancel`. All selected topics are watched while any is, or while the mirror still copies.
+// WatchedForLateWrites lists the stopped topics that the controller checks for late writes at the
+// source. A topic is watched for LateWriteWindow after its cutover, or after `kctl mirror back
+// --cancel` has made it writable again. All selected topics are watched while any of them is, or
+// while the mirror is still running.
 func WatchedForLateWrites(m *metadata.Mirror, now time.Time) []*metadata.MirrorTopic {
 	stopped := Target{Topics: slices.Collect(m.Topics())}.topicsInState(metadata.MirrorStopped)
 	recent := func(t *metadata.MirrorTopic) bool {
@@ -29,16 +31,17 @@ func WatchedForLateWrites(m *metadata.Mirror, now time.Time) []*metadata.MirrorT
 	})
 }
 
-// LateRecords counts the offsets that a topic has gained at the source since its copy ended, in new
-// partitions too, without those that `kctl mirror back` has sent. It returns 0 if the source's
-// leader epochs have caught up with the local ones, which jumped at the end of the copy: the source
-// is then a copy of this cluster.
+// LateRecords counts the offsets that a topic has gained at the source since its mirroring ended,
+// including those in new partitions, but excluding those that `kctl mirror back` has sent. It
+// returns 0 if the source's leader epochs have caught up with the local ones, which jumped when
+// mirroring ended: that means that the source is now mirroring this cluster.
 func LateRecords(im *metadata.Image, t *metadata.MirrorTopic, ends []SourceEnd) int64 {
 	late, _ := countLate(im, t, ends)
 	return late
 }
 
-// countLate is LateRecords. complete is false if it is unknown where a partition's copy ended.
+// countLate implements LateRecords. complete is false if the offset at which a partition's
+// mirroring ended is unknown.
 func countLate(im *metadata.Image, t *metadata.MirrorTopic, ends []SourceEnd) (late int64, complete bool) {
 	local, exists := im.TopicByID(t.ID)
 	copied, complete := copiedTo(t), true
@@ -55,8 +58,8 @@ func countLate(im *metadata.Image, t *metadata.MirrorTopic, ends []SourceEnd) (l
 	return late, complete
 }
 
-// AlreadyStopped returns the selected topics that a cut-over of the target covers, and whose copy
-// has already ended.
+// AlreadyStopped returns the selected topics that a cutover of the target covers, and whose
+// mirroring has already ended.
 func (t Target) AlreadyStopped() []*metadata.MirrorTopic {
 	if t.WholeMirror {
 		t.Topics = slices.Collect(t.Mirror.Topics())
@@ -67,7 +70,8 @@ func (t Target) AlreadyStopped() []*metadata.MirrorTopic {
 	})
 }
 
-// OutdatedNotes returns a note for each topic of AlreadyStopped that may lack records of the source.
+// OutdatedNotes returns a note for each topic of AlreadyStopped that may be missing records of the
+// source.
 func (t Target) OutdatedNotes(source []SourceTopic, ends map[string][]SourceEnd) (notes []kctlmsg.MirrorNote) {
 	for _, mt := range t.AlreadyStopped() {
 		s, listed := FindTopic(source, mt.Name)

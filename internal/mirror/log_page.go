@@ -6,11 +6,11 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// SourceLog is a partition at the source's leader, for the questions that a gap raises.
+// SourceLog reads a partition at the source's leader, for the checks that a gap requires.
 type SourceLog interface {
 	// Read reads at an offset, with the isolation level read_committed or read_uncommitted.
 	Read(from int64, committed bool) (Page, error)
-	// OpenTxns returns the open transactions, or none if the source does not tell.
+	// OpenTxns returns the open transactions, or none if the source does not report them.
 	OpenTxns() []OpenTxn
 }
 
@@ -20,13 +20,13 @@ type Page struct {
 	// Records is empty if the offset is below Start. Its last batch may be incomplete.
 	Records []byte
 	Aborted batch.AbortFilter // knows the aborted transactions among Records, at read_committed
-	// EmptyTo is set if the read has proved that the log has no batch from its offset up to
+	// EmptyTo is set if the read has confirmed that the log has no batch from the read offset up to
 	// EmptyTo.
 	EmptyTo int64
 }
 
-// ErrNothingYet says that a log does not give the records that are needed yet. It is no fault: they
-// are still being copied, replicated or loaded, or their transaction is open.
+// ErrNothingYet indicates that the required records cannot be read from a log yet. It is not a
+// failure: they are still being copied, replicated or loaded, or their transaction is open.
 var ErrNothingYet = errors.New("the records cannot be read yet")
 
 // walk calls do for each batch of a page that was read at the offset from, and returns the offset

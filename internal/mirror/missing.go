@@ -12,28 +12,32 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A copy can equal all that the source shows, and its clients can still fail here: the source may
-// keep permissions and schemas outside the cluster, and leave groups out of its lists. So the
-// preview, `kctl mirror verify` and the cut-over observe both clusters in one way, and print one
-// list. People stop reading a list that is never empty, so every entry needs evidence, and ends
-// when its advice is followed. Only what cannot be made up for afterwards holds up a cut-over:
-// offsets, and finished jobs. The status repeats those entries that cost no further request.
+// Even if the mirror has everything that the source exposes, clients can still fail after
+// migrating: the source may store permissions and schemas outside the cluster, and may omit groups
+// from its lists. The preview, `kctl mirror verify` and the cutover therefore inspect both clusters
+// in the same way, and print the same report of missing resources. People stop reading a report
+// that is never empty, so every entry requires evidence, and disappears once its advice has been
+// followed. A cutover is blocked only by what cannot be fixed afterwards: group offsets, and
+// records that a share group would process again. The status repeats the entries that require no
+// additional request.
 
 const (
 	maxMissing = 100 // entries of one kind
 	maxNamed   = 5   // names in one text
 )
 
-// Observed is what was seen of both clusters. A part that nobody has looked at is the zero value.
+// Observed is what was observed in both clusters, as the input of FindMissing. A part that was not
+// inspected has its zero value.
 type Observed struct {
 	View   controller.View
 	Mirror *metadata.Mirror // a planned one has only its name and its settings
-	Err    error            // why the source could not be asked at all
+	Err    error            // why the source could not be queried at all
 
-	Topics      []string      // those that are asked about, sorted
-	WholeMirror bool          // they are all of the mirror's
+	Topics      []string      // the topics to check, sorted
+	WholeMirror bool          // Topics has all of the mirror's topics
 	Others      []SourceTopic // the source's topics that the mirror neither has nor selects
-	// Hidden has what the mirror selects, the source's ACLs name, and its user may not describe.
+	// Hidden has the topics that the mirror selects and that appear in the source's ACLs, but that
+	// the mirror's user may not describe.
 	Hidden    []HiddenTopic
 	HiddenErr error
 
@@ -41,13 +45,15 @@ type Observed struct {
 
 	Groups ObservedGroups
 	Access *ObservedAccess
-	// Schemas has, by topic, the schemas that a sample of its records names. SchemasErr says why
-	// topics are lacking in it. Both are nil if the registry here serves the source's own topic.
+	// Schemas has, by topic, the schemas that a sample of its records refers to. SchemasErr
+	// explains why topics are missing from it. Both are nil if the local registry serves the
+	// source's own schemas topic.
 	Schemas    map[string][]SchemaUse
 	SchemasErr error
 }
 
-// FindMissing lists what the source's clients will miss here, first what holds up a cut-over.
+// FindMissing lists the resources that the source's clients will be missing in this cluster.
+// Entries that block a cutover come first.
 func FindMissing(o Observed) (all []kctlmsg.MissingItem) {
 	switch {
 	case o.Err != nil:
@@ -78,16 +84,17 @@ func uncheckedEntry(kind kctlmsg.MissingKind, what string, err error) kctlmsg.Mi
 	}
 }
 
-// HiddenTopic is a name or a prefix for which the source does not tell whether it has topics.
+// HiddenTopic is a topic name or prefix for which the source does not reveal whether such topics
+// exist.
 type HiddenTopic struct {
 	Name     string
 	Prefixed bool
 }
 
-// MissingEntry returns the entry about it.
+// MissingEntry returns the entry for h in the report of missing resources.
 func (h HiddenTopic) MissingEntry() kctlmsg.MissingItem {
 	what, otherwise := "a topic named ", "exclude the topic if no client needs it"
-	if h.Prefixed { // to exclude the prefix would also stop the copies of the topics that are not hidden
+	if h.Prefixed { // excluding the prefix would also stop mirroring the visible topics
 		what, otherwise = "topics whose names begin with ", "remove those topics from "+TopicsInclude
 	}
 	return kctlmsg.MissingItem{
@@ -120,7 +127,7 @@ const defaultExclusion = "__.*"
 // tieringTopic has the state of Apache Kafka's tiered storage, which no client reads.
 const tieringTopic = "__remote_log_metadata"
 
-// excludedByDefault names the topics that only defaultExclusion leaves out.
+// excludedByDefault reports the topics that are excluded only by defaultExclusion.
 func (o Observed) excludedByDefault() []kctlmsg.MissingItem {
 	if !o.WholeMirror || o.Mirror.State.Ended() {
 		return nil

@@ -12,22 +12,22 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// The settings of the source's brokers that say whether its ACLs are all of its permissions.
+// These broker settings of the source determine whether its ACLs are its only permissions.
 const (
 	AuthorizerSetting   = "authorizer.class.name"
 	AllowIfNoACLSetting = "allow.everyone.if.no.acl.found"
 )
 
-// ACLListResult is how the source has answered the request for its ACLs.
+// ACLListResult is the outcome of requesting the source's ACLs.
 type ACLListResult int
 
 // The values of ACLListResult.
 const (
 	ACLsListed      ACLListResult = iota
-	ACLsDisabled                  // it has no authorizer
-	ACLsUnsupported               // it lacks the request
+	ACLsDisabled                  // the source has no authorizer
+	ACLsUnsupported               // the source does not support DescribeAcls
 	ACLsDenied
-	ACLsExcluded // the mirror copies none, so it has not asked
+	ACLsExcluded // the mirror copies no ACLs, so it has not requested them
 )
 
 // ObservedAccess is what was seen of the permissions in both clusters.
@@ -35,11 +35,12 @@ type ObservedAccess struct {
 	Err    error // why the rest is unknown
 	Result ACLListResult
 	Source []acl.Binding
-	// Settings has those of the two settings above that the source shows. Apache Kafka shows
-	// AllowIfNoACLSetting only if it is set, and then with an empty value.
+	// Settings has the values of AuthorizerSetting and AllowIfNoACLSetting, as far as the source
+	// reports them. Apache Kafka reports AllowIfNoACLSetting only if it is set, and then with an
+	// empty value.
 	Settings map[string]string
-	// TransactionalIDs are those that the source lists, sorted. TransactionsErr says why some may
-	// be lacking.
+	// TransactionalIDs are the ids that the source lists, sorted. TransactionsErr explains why some
+	// may be missing.
 	TransactionalIDs []string
 	TransactionsErr  error
 
@@ -107,7 +108,8 @@ func (o Observed) missingPermissions() (all []kctlmsg.MissingItem) {
 	source := a.sourceSet()
 	settings, _ := ParseSettings(o.Mirror.Settings) // they were validated before they were stored
 	ids := slices.DeleteFunc(slices.Clone(a.TransactionalIDs), func(id string) bool {
-		// An id with an ACL is left to ineffectiveACLs, which knows whether its user writes to these topics.
+		// An id with an ACL is left to ineffectiveACLs, which knows whether its user writes to
+		// these topics.
 		return slices.ContainsFunc(covering(source, acl.TransactionalID, id), allows) ||
 			a.Result != ACLsExcluded && settings.ACLs.Excludes(id)
 	})
@@ -124,8 +126,8 @@ func (a *ObservedAccess) sourceSet() *acl.Set {
 	})...)
 }
 
-// isForAdmin reports whether an ACL allows something to a super user, or everything to somebody who
-// may also do everything to one of the clusters.
+// isForAdmin reports whether an ACL is an Allow for a super user, or allows all operations to a
+// principal who is also allowed all operations on one of the two clusters.
 func (a *ObservedAccess) isForAdmin(source *acl.Set, b acl.Binding) bool {
 	onCluster := b
 	onCluster.Type, onCluster.Name, onCluster.Pattern = acl.Cluster, acl.ClusterName, acl.Literal
@@ -145,14 +147,16 @@ func coversOperation(b acl.Binding, op acl.Operation) bool {
 // namesPerCommand keeps a printed command short enough to be read.
 const namesPerCommand = 20
 
-// accessGap says what clients cannot do here with a resource.
+// accessGap describes the operations on a resource that clients can perform at the source but not
+// locally.
 type accessGap struct {
 	operations string // as for --op
 	sourceGrant
 }
 
-// inaccessible names the resources on which only administrators may do one of the operations here, unless
-// the source is known to treat them so too. Where the source has Allow ACLs, they say what is needed.
+// inaccessible reports the resources on which only administrators may perform one of the operations
+// locally, unless the source is known to restrict them in the same way. If the source has Allow
+// ACLs for a resource, they determine which operations are needed.
 func (a *ObservedAccess) inaccessible(source *acl.Set, t acl.ResourceType, names []string, needs ...acl.Operation,
 ) (all []kctlmsg.MissingItem) {
 	var reasons []accessGap
@@ -210,13 +214,14 @@ func inaccessibleEntry(t acl.ResourceType, names []string, why accessGap) kctlms
 	return m
 }
 
-// sourceGrant says why clients can use a resource at the source, or may be able to.
+// sourceGrant describes why clients can, or might be able to, use a resource at the source.
 type sourceGrant struct {
 	text    string
 	unknown bool
 }
 
-// grantAtSource returns the zero value if only super users can use a resource with these ACLs.
+// grantAtSource returns why clients can use a source resource that has these ACLs. It returns the
+// zero value if only super users can.
 func (a *ObservedAccess) grantAtSource(acls []acl.Binding) sourceGrant {
 	switch allowAll, isSet := a.Settings[AllowIfNoACLSetting]; {
 	case a.Result == ACLsDisabled:
@@ -256,10 +261,11 @@ func resourceFlag(t acl.ResourceType, name string) string {
 	return " --" + flags[t] + " " + humanize.ShellQuote(name)
 }
 
-// Unescape returns a name without the backslashes that it needs in a regular expression.
+// Unescape removes from a name the backslashes that it needs in a regular expression.
 var Unescape = strings.NewReplacer(`\.`, ".", `\-`, "-").Replace
 
-// principalProblem says why no login here has the principal of an ACL, or returns "".
+// principalProblem explains why no client of this cluster can authenticate as the principal of an
+// ACL, or returns "".
 func (a *ObservedAccess) principalProblem(b acl.Binding) string {
 	user := strings.TrimPrefix(b.Principal, "User:")
 	switch _, noCredentials := slices.BinarySearch(a.NoCredentials, user); {
@@ -275,7 +281,7 @@ func (a *ObservedAccess) principalProblem(b acl.Binding) string {
 	return ""
 }
 
-// matchProblem says why an ACL never matches here, or returns "".
+// matchProblem explains why an ACL never matches in this cluster, or returns "".
 func (a *ObservedAccess) matchProblem(b acl.Binding) string {
 	if metadata.ACL(b).HasInvalidTopicName() {
 		return "its resource name is not a valid topic name"
@@ -283,9 +289,10 @@ func (a *ObservedAccess) matchProblem(b acl.Binding) string {
 	return a.principalProblem(b)
 }
 
-// ineffectiveACLs names the copied ACLs that match nothing here, and the uncopied ones that producers need,
-// until an ACL of this cluster's own stands in for each. To delete the copies is no cure: the
-// source's clients need them, and the mirror would copy them again.
+// ineffectiveACLs reports the copied ACLs that match nothing in this cluster, and the uncopied ones
+// that producers need, until each has been replaced by a local ACL. Deleting them at the source is
+// not a fix, because the source's clients need them, and the mirror would recreate them if they
+// were deleted locally.
 func (o Observed) ineffectiveACLs() (all []kctlmsg.MissingItem) {
 	a := o.Access
 	if a == nil {
@@ -296,7 +303,7 @@ func (o Observed) ineffectiveACLs() (all []kctlmsg.MissingItem) {
 		return a.matchProblem(b) == "" || !a.Local.Has(b)
 	})
 	own := a.Local.Without(a.Copied...)
-	replaces := map[acl.Binding]string{} // one ACL stands in for only one principal
+	replaces := map[acl.Binding]string{} // one ACL can replace the ACL of only one principal
 	for _, b := range append(idle, o.uncopiedTransactionACLs(source)...) {
 		meant, among := a.replacementFilter(b), own
 		if meant.Name != nil && meant.Principal != nil {
@@ -317,7 +324,7 @@ func (o Observed) ineffectiveACLs() (all []kctlmsg.MissingItem) {
 			m.Kind, m.Advice = kctlmsg.MissingPermissions, "create the ACL in this cluster"
 			m.Text = fmt.Sprintf("the ACL '%.300s' is not copied, but applies to a producer of the mirror's topics", b)
 		}
-		if len(fitting) > 0 { // only the operator knows whose it really is
+		if len(fitting) > 0 { // only the operator knows which principal it is meant for
 			m.Advice += fmt.Sprintf("; the existing ACL for %.100s can replace the source's ACL for either %.100s "+
 				"or %.100s, but not both",
 				fitting[0].Principal, replaces[fitting[0]], b.Principal)
@@ -327,10 +334,12 @@ func (o Observed) ineffectiveACLs() (all []kctlmsg.MissingItem) {
 	return all
 }
 
-// assignReplacement reports whether one of the fitting ACLs stands in for no other principal than b's,
-// and notes that it now does for b's. An ACL for everybody, or for the very user, always counts.
+// assignReplacement reports whether one of the fitting ACLs is not already the replacement for a
+// principal other than b's, and assigns that ACL to b's principal. An ACL for all users, or for
+// exactly the intended user, always qualifies.
 func assignReplacement(replaces map[acl.Binding]string, fitting []acl.Binding, b acl.Binding, meant acl.Filter) bool {
-	// An ACL for all operations is taken last, because another principal may need just that.
+	// An ACL for all operations is assigned last, because another principal may need exactly that
+	// one.
 	slices.SortStableFunc(fitting, func(x, y acl.Binding) int { return int(y.Operation - x.Operation) })
 	for _, holder := range []string{b.Principal, ""} {
 		for _, s := range fitting {
@@ -343,8 +352,9 @@ func assignReplacement(replaces map[acl.Binding]string, fitting []acl.Binding, b
 	return false
 }
 
-// uncopiedTransactionACLs returns the source's ACLs that give transactional ids to the producers of
-// the topics, and the Deny ACLs that limit those, unless they are excluded or in force here.
+// uncopiedTransactionACLs returns the source's ACLs that grant transactional ids to the producers
+// of the topics, and the Deny ACLs that restrict them, unless they are excluded or already in
+// effect locally.
 func (o Observed) uncopiedTransactionACLs(source *acl.Set) []acl.Binding {
 	a := o.Access
 	if !a.Config.Enabled {
@@ -385,8 +395,8 @@ func (o Observed) uncopiedTransactionACLs(source *acl.Set) []acl.Binding {
 	})
 }
 
-// replacementFilter selects the ACLs that can mean here what b means at the source. It leaves open a name or
-// a principal that only the operator knows.
+// replacementFilter returns a filter for the local ACLs that can have the meaning that b has at the
+// source. It does not constrain a resource name or a principal that only the operator can know.
 func (a *ObservedAccess) replacementFilter(b acl.Binding) acl.Filter {
 	f := acl.Filter{Type: b.Type, Pattern: acl.AnyPattern, Operation: acl.AnyOperation, Permission: b.Permission}
 	b.Name, b.Principal = Unescape(b.Name), Unescape(b.Principal)

@@ -13,10 +13,10 @@ import (
 type ObservedGroups struct {
 	All []ObservedGroup // sorted by id
 	Err error           // why some could not be read
-	// Hidden says that the source's ACLs may keep selected groups out of its list.
+	// Hidden indicates that the source's ACLs may hide selected groups from its group list.
 	Hidden bool
-	// OnlyActive says that the source may list only groups with members, and that groups.include
-	// does not make up for that.
+	// OnlyActive indicates that the source may list only groups that have members, and that
+	// groups.include does not compensate by listing the groups explicitly.
 	OnlyActive bool
 }
 
@@ -25,12 +25,14 @@ type ObservedGroup struct {
 	ID     string
 	Denied bool     // the mirror's user may not describe it
 	Topics []string // those of the observed topics in which it has offsets
-	// Finished has, for each of a share group's Topics, the offsets above its start offsets that it
-	// has finished, or -1 if the source does not tell. No request can read which ones they are.
+	// Finished has, for each of a share group's Topics, the number of records above the start
+	// offsets that the group has already processed, or -1 if the source does not report it. No
+	// request can determine which records they are.
 	Finished map[string]int64
 }
 
-// MayHaveShareGroups reports whether a share group reads one of the topics, or that is unknown.
+// MayHaveShareGroups reports whether a share group consumes one of the topics, or whether that is
+// unknown.
 func (o Observed) MayHaveShareGroups() bool {
 	return o.Err != nil || o.Groups.Err != nil ||
 		slices.ContainsFunc(o.Groups.All, func(g ObservedGroup) bool { return len(g.Finished) > 0 })
@@ -91,7 +93,7 @@ func (o Observed) missingGroups() (all []kctlmsg.MissingItem) {
 	seen = append(seen, LiteralNames(o.Mirror.Settings[GroupsInclude])...)
 	m.Groups = slices.Compact(slices.Sorted(slices.Values(seen)))
 	patterns := literalPatterns(m.Groups)
-	if !o.Groups.Hidden || len(patterns) == 0 { // the known groups are hardly all that move
+	if !o.Groups.Hidden || len(patterns) == 0 { // the known groups are unlikely to be all that migrate
 		patterns = append(patterns, "GROUPS")
 	}
 	m.Command = o.alterFilter(GroupsInclude, patterns)
@@ -108,8 +110,8 @@ func (o Observed) redeliveries() (all []kctlmsg.MissingItem) {
 	})
 }
 
-// Redeliveries returns the entries about one share group, one for each topic. finished is
-// ObservedGroup.Finished.
+// Redeliveries returns an entry for each topic in which a share group would receive already
+// processed records again. finished is ObservedGroup.Finished.
 func Redeliveries(id string, finished map[string]int64) (all []kctlmsg.MissingItem) {
 	for _, topic := range slices.Sorted(maps.Keys(finished)) {
 		m := kctlmsg.MissingItem{

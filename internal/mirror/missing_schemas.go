@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A record names its schema only by an id. A registry that lacks the id gives it to the next new
-// schema, and the record is then decoded by a wrong one, often without any error.
+// A record refers to its schema only by id. A registry that does not have the id assigns it to the
+// next new schema, and the record is then decoded with the wrong schema, often without any error.
 
 // SchemaUse is a schema id in a topic's records, with what this cluster's registry knows of it.
 type SchemaUse struct {
@@ -43,7 +43,7 @@ func (o Observed) missingSchemas() (all []kctlmsg.MissingItem) {
 		m.Topics = unread
 		all = append(all, m)
 	}
-	if m, kind := o.excludedSchemasTopic(); kind != "" && (len(all) > 0 || !used) { // else they were copied in another way
+	if m, kind := o.excludedSchemasTopic(); kind != "" && (len(all) > 0 || !used) { // otherwise they were copied in another way
 		all = slices.Insert(all, 0, m)
 	}
 	return all
@@ -80,8 +80,8 @@ func (o Observed) missingSchemasOf(topic string, uses []SchemaUse) (all []kctlms
 	return all
 }
 
-// mayShareSchemas reports whether records with a topic's schemas can have come into other topics at
-// the source, as dead letters do.
+// mayShareSchemas reports whether records that use a topic's schemas can have been written to other
+// topics at the source, as dead-letter records are.
 func (o Observed) mayShareSchemas(topic string) bool {
 	if uses, sampled := o.Schemas[topic]; sampled {
 		return slices.ContainsFunc(uses, func(u SchemaUse) bool { return u.Decodes && len(u.Owners) == 0 })
@@ -121,7 +121,7 @@ func (o Observed) excludedSchemasTopic() (m kctlmsg.MissingItem, kind string) {
 	return m, kind
 }
 
-// SchemaNotes returns what the status says about schemas. It needs only View and Others.
+// SchemaNotes returns the status notes about schemas. It needs only View and Others.
 func (o Observed) SchemaNotes() []kctlmsg.MirrorNote {
 	if m, kind := o.excludedSchemasTopic(); kind != "" {
 		return []kctlmsg.MirrorNote{m.Note(kind)}

@@ -24,7 +24,8 @@ func (a *ObservedAccess) copyRule(b acl.Binding) {
 	a.Source, a.Copied, a.Local = append(a.Source, b), append(a.Copied, b), a.Local.With(b)
 }
 
-// completeMigration is a complete move from Apache Kafka. Only super users use the topic "admin".
+// completeMigration is a migration from Apache Kafka in which nothing is missing. Only super users
+// use the topic "admin".
 func completeMigration() Observed {
 	o := Observed{
 		View:   controller.View{Image: metadata.Empty()},
@@ -41,7 +42,8 @@ func completeMigration() Observed {
 	return o
 }
 
-// missingCase makes one entry appear in the list of a completeMigration, and then cures it.
+// missingCase makes one entry appear in the report of a completeMigration, and then fixes its
+// cause.
 type missingCase struct {
 	want       string
 	cause, fix func(*Observed)

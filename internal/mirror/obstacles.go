@@ -7,19 +7,21 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Obstacle is a reason why a mirror has not caught up. kctl's text and exit status, the console and
-// the metrics all go by Obstacles, so a new reason needs only a line there.
+// Obstacle is a reason why a mirror is not caught up. kctl's output and exit status, the console
+// and the metrics are all based on Obstacles, so a new reason needs to be added only there.
 type Obstacle struct {
 	Reason string
 	Notes  []kctlmsg.MirrorNote // the details, if any
 	// Advice is what the operator must do. It is empty if waiting may help.
 	Advice string
-	// FromLastPoll says that the last poll of the source has shown the obstacle, which may be gone since.
+	// FromLastPoll indicates that the obstacle was seen in the last poll of the source, and may
+	// have disappeared since.
 	FromLastPoll bool
 }
 
-// Obstacles lists what keeps a mirror from being at most maxLag records behind its source, first
-// those that need the operator. A mirror without any has caught up, or has ended.
+// Obstacles lists what prevents a mirror from being at most maxLag records behind its source.
+// Obstacles that need the operator come first. A mirror without obstacles is caught up, or has
+// ended.
 func Obstacles(m kctlmsg.Mirror, maxLag int64) (all []Obstacle) {
 	add := func(applies bool, o Obstacle) {
 		if applies {
@@ -72,7 +74,8 @@ func Obstacles(m kctlmsg.Mirror, maxLag int64) (all []Obstacle) {
 	return all
 }
 
-// missingOldestOffsets returns the part of the lag that lies below the copy's start; see Progress.MissingOldest.
+// missingOldestOffsets returns the part of the lag that lies below the local log start offsets; see
+// Progress.MissingOldest.
 func missingOldestOffsets(m kctlmsg.Mirror) (offsets int64) {
 	for _, t := range m.Topics {
 		for _, p := range t.Partitions {
@@ -84,7 +87,7 @@ func missingOldestOffsets(m kctlmsg.Mirror) (offsets int64) {
 	return offsets
 }
 
-// LagObstacles is the part of Obstacles that a single topic or partition has too.
+// LagObstacles returns the subset of Obstacles that also applies to a single topic or partition.
 func LagObstacles(l kctlmsg.MirrorLag, maxLag int64) (all []Obstacle) {
 	if l.LagRecords < 0 || l.Last != nil {
 		all = append(all, Obstacle{Reason: "the lag is unknown"})
@@ -115,7 +118,8 @@ func firstTopicIn(m kctlmsg.Mirror, state string) (string, bool) {
 	return m.Topics[i].Name, true
 }
 
-// PercentCopied is 100 only without obstacles. It is -1 if the lag does not tell what is missing.
+// PercentCopied returns a mirror's progress in percent. It returns 100 only if there are no
+// obstacles, and -1 if the lag does not show how much is missing.
 func PercentCopied(l kctlmsg.MirrorLag, obstacles []Obstacle) float64 {
 	switch {
 	case len(obstacles) == 0:
@@ -128,7 +132,7 @@ func PercentCopied(l kctlmsg.MirrorLag, obstacles []Obstacle) float64 {
 }
 
 // HasEnded reports whether a mirror or topic in the given state no longer copies from its source,
-// as after a cut-over or a failover.
+// as after a cutover or a failover.
 func HasEnded(state string) bool {
 	return state == kctlmsg.StateStopped || state == kctlmsg.StateReturning || state == kctlmsg.StateReturned
 }

@@ -4,15 +4,15 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// Records keep their offsets in the copy, so a group's committed offset needs no translation. What
-// has to be decided is whether it may replace the offset that the group has here.
+// Records keep their offsets in a mirror topic, so a group's committed offset needs no translation.
+// The only decision is whether it may replace the group's local offset.
 //
-// An offset that a mirror has written follows the source's, also backwards. An offset that a client
-// has committed here belongs to a consumer that has already moved to this cluster. It is replaced
-// only if the source's offset is higher or has changed since the last copy. But an offset from
-// before the mirror adopted the topic is stale, because the group has gone on at the source, whose
-// offset therefore replaces it even if that is lower. The caller writes nothing at all while the
-// group has members here, or once the topic's copy has ended.
+// An offset that a mirror has written follows the source's, even backwards. An offset that a client
+// has committed locally belongs to a consumer that has already migrated to this cluster. It is
+// replaced only if the source's offset is higher, or has changed since the last sync. However, an
+// offset from before the mirror adopted the topic is stale, because the group has continued at the
+// source, so the source's offset replaces it even if it is lower. The caller writes nothing while
+// the group has local members, or after the topic's mirroring has ended.
 
 // Position is a group's committed offset in one partition, with what was committed along with it.
 type Position struct {
@@ -24,8 +24,8 @@ type Position struct {
 // SourceOffset is a group's position at the source.
 type SourceOffset struct {
 	Position
-	// Changed says that the position has changed at the source since the local group coordinator last
-	// decided whether to copy it.
+	// Changed indicates that the position has changed at the source since the local group
+	// coordinator last decided whether to copy it.
 	Changed bool
 }
 
@@ -40,30 +40,32 @@ type LocalOffset struct {
 	Exists       bool
 	Copied       bool // the mirror wrote the offset, not a client
 	NeedsRenewal bool // half of the offset's retention time has passed, so a copied one is renewed
-	// Stale says that the offset is from before the mirror adopted the topic, or refers to
-	// records that a recovery has given up.
+	// Stale indicates that the offset is from before the mirror adopted the topic, or refers to
+	// records that a recovery has discarded.
 	Stale   bool
 	Unread  bool // as in OffsetHistory
-	Rewound bool // the log was truncated during this copy, so a copied offset may be past its end
+	Rewound bool // this mirror has truncated the log, so a copied offset may be past its end
 }
 
-// CommittedLocally reports whether a client has committed the offset here, in the copy as it is now.
+// CommittedLocally reports whether a client has committed the offset in this cluster, and the
+// offset refers to the current contents of the mirror topic.
 func (l LocalOffset) CommittedLocally() bool { return l.Exists && !l.Copied && !l.Stale && !l.Unread }
 
 // OffsetHistory is what a coordinator knows about who wrote an offset.
 type OffsetHistory struct {
 	WrittenMillis int64
 	AdoptedMillis int64 // when the mirror adopted the topic; 0 if it did not
-	ByMirror      bool  // it has the mark of a mirror, perhaps an earlier one, or of a restore
-	// Unread stands in for the mark in a share group, which stores none: no consumer has read here
-	// since a mirror or a user set the start offset.
+	ByMirror      bool  // it is flagged as written by a mirror, perhaps an earlier one, or by a restore
+	// Unread replaces ByMirror for a share group, which stores no such flag. It indicates that no
+	// consumer has read locally since a mirror or a user set the start offset.
 	Unread          bool
 	CopiedBefore    bool // this mirror is known to have copied the group's offsets in the topic
-	PastLostRecords bool // the client had read records that a recovery has given up
+	PastLostRecords bool // the client had read records that a recovery has discarded
 }
 
-// Classify returns the local offset with this history at a position. The times come from the clocks of
-// two brokers, so they do not decide about an offset that the mirror is known to have copied.
+// Classify returns the LocalOffset for a position with this history. The two timestamps come from
+// the clocks of different brokers, so they are ignored for an offset that the mirror is known to
+// have copied.
 func (h OffsetHistory) Classify(p Position) LocalOffset {
 	adopted := h.AdoptedMillis != 0
 	older := adopted && h.WrittenMillis < h.AdoptedMillis
@@ -98,15 +100,16 @@ func WouldLosePosition(source SourceOffset, local LocalOffset) bool {
 	return !local.Exists || (local.Copied || local.Stale) && local.Offset != source.Offset
 }
 
-// WouldSkipRecords reports whether a group without members would skip records that it has not read at the
-// source, because a client has moved it further here. That client may have been a test, or a
-// consumer that has moved. Only the user knows, so a cut-over waits and verify reports it. source
-// is the zero value if the group has offsets at the source only in other partitions of the topic.
+// WouldSkipRecords reports whether a group without members would skip records that it has not read
+// at the source, because a client has committed a higher offset locally. That client may have been
+// a test, or a consumer that has migrated. Only the user knows which, so a cutover waits and `kctl
+// mirror verify` reports the group. source is the zero value if the group has offsets at the source
+// only in other partitions of the topic.
 func WouldSkipRecords(source SourceOffset, local LocalOffset) bool {
 	return !MayWrite(source, local) && local.Offset > source.Offset
 }
 
-// SkipAdvice says what to do about a group that WouldSkipRecords.
+// SkipAdvice returns the advice for a group for which WouldSkipRecords is true.
 func SkipAdvice(group, topic string, share bool) string {
 	noun := "group"
 	if share {

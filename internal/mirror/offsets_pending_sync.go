@@ -8,17 +8,19 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// The offsets of groups are copied in rounds, and never point past the copied records. So a copy
-// that is new, resumed or recovered has its records before it has its offsets. It has caught up
-// only after a round that began when it had what the source held at first.
+// Group offsets are copied in periodic rounds, and never point past the copied records. A partition
+// that is new, resumed or recovered therefore has its records before it has its group offsets. It
+// counts as caught up only after a round that began when the partition had reached the source's
+// initial end offset.
 
-// OffsetsDue knows which partitions still wait for that round. Its methods do not change it, and in
-// the zero value all partitions wait.
+// OffsetsDue tracks which partitions are still waiting for such a round of group offset syncing. It
+// is immutable, and in the zero value all partitions are waiting.
 type OffsetsDue struct {
 	partitions map[partitionIncarnation]offsetsWait
 }
 
-// partitionIncarnation tells a partition from its earlier copies, which have the same topic id.
+// partitionIncarnation distinguishes a partition from its earlier incarnations, which have the same
+// topic id.
 type partitionIncarnation struct {
 	TopicPartition
 	id      uuid.UUID
@@ -45,7 +47,7 @@ func activePartitions(im *metadata.Image, m *metadata.Mirror) iter.Seq2[partitio
 	}
 }
 
-// Any reports whether a partition of the mirror waits.
+// Any reports whether any partition of the mirror is waiting for its group offsets.
 func (d OffsetsDue) Any(im *metadata.Image, m *metadata.Mirror) bool {
 	for c := range activePartitions(im, m) {
 		if !d.partitions[c].done {
@@ -55,7 +57,8 @@ func (d OffsetsDue) Any(im *metadata.Image, m *metadata.Mirror) bool {
 	return false
 }
 
-// Observe returns the state now, and the state after a round that begins now and succeeds.
+// Observe returns the current state, and the state that will apply if a round begins now and
+// succeeds.
 func (d OffsetsDue) Observe(im *metadata.Image, m *metadata.Mirror, progress ProgressMap) (now, after OffsetsDue) {
 	now.partitions, after.partitions = map[partitionIncarnation]offsetsWait{}, map[partitionIncarnation]offsetsWait{}
 	for c, epoch := range activePartitions(im, m) {
@@ -74,9 +77,9 @@ func (d OffsetsDue) Observe(im *metadata.Image, m *metadata.Mirror, progress Pro
 	return now, after
 }
 
-// CapsOffsets reports whether a copy is so far behind that a round leaves old offsets in it. Once
-// such a lag is over, the offsets are due again. They are not due while it lasts, because a user
-// may accept a steady lag, and no round could then end the wait.
+// CapsOffsets reports whether a partition lags so far that a round would cap its group offsets at
+// outdated positions. Once that lag is gone, the offsets are due again. They are not due while it
+// lasts, because a user may accept a constant lag, and no round could then end the wait.
 func CapsOffsets(im *metadata.Image, m *metadata.Mirror, progress ProgressMap) bool {
 	for c := range activePartitions(im, m) {
 		p := progress[c.TopicPartition]

@@ -10,17 +10,18 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A mirror cannot tell from its source's state alone why the source lacks a topic, a group or a
-// rule that this cluster has: it may never have been copied there, or it may have been removed
-// there while that site was live. Nor can it tell which of the source's things are only copies of
-// this cluster's. So each cluster remembers what it has copied from which other cluster, also after
-// the mirror is deleted, and a mirror asks its source what that has copied from here. What the
-// source does not report is unknown, and is never removed.
+// The source's state alone does not show why it is missing a topic, a group or a rule that this
+// cluster has: the item may never have been copied there, or it may have been removed while that
+// site was active. Nor does it show which of the source's items are only copies of this cluster's.
+// Each cluster therefore records what it has copied from each other cluster, and keeps that record
+// after the mirror is deleted. The record is called its origins. A mirror asks its source what the
+// source has copied from this cluster. Whatever the source does not report is unknown, and is never
+// removed.
 
-// Origins is what one cluster has copied from another.
+// Origins lists the topics, groups and rules that one cluster has copied from another.
 type Origins struct {
-	// Known is false if the cluster did not answer: it is Apache Kafka, or the mirror's user lacks
-	// Describe on it.
+	// Known is false if the cluster did not report its origins, because it is Apache Kafka, or
+	// because the mirror's user does not have Describe on it.
 	Known   bool
 	Topics  []kctlmsg.OriginTopic // sorted by name
 	Rules   []OriginRule
@@ -98,7 +99,7 @@ func (o Origins) RunningTopics() map[string]bool {
 	return names
 }
 
-// Encode returns the origins as kctlmsg.MirrorOrigins reports them.
+// Encode converts the origins to the response of kctlmsg.MirrorOrigins.
 func (o Origins) Encode() kctlmsg.Origins {
 	resp := kctlmsg.Origins{Topics: o.Topics, Version: o.Version, Restored: o.Restored, Filters: o.Filters}
 	for _, r := range o.Rules {
@@ -107,14 +108,14 @@ func (o Origins) Encode() kctlmsg.Origins {
 	return resp
 }
 
-// Encode returns the rule as a private request or answer carries it.
+// Encode converts the rule to the form that kctl's requests and responses use.
 func (r OriginRule) Encode() kctlmsg.OriginRule {
 	put := metadata.AlterSecurity{Put: []metadata.SecurityRecord{r.SecurityRecord}}
 	return kctlmsg.OriginRule{Rule: metadata.Encode([]metadata.Command{put}), Running: r.Running}
 }
 
-// DecodeOrigins is the reverse of Origins.Encode. It leaves out what is no ACL or quota of this
-// release, because this cluster can have no such rule.
+// DecodeOrigins is the inverse of Origins.Encode. It omits anything that this release does not
+// recognize as an ACL or a quota, because this cluster cannot have such a rule.
 func DecodeOrigins(resp kctlmsg.Origins) Origins {
 	o := Origins{Known: true, Topics: resp.Topics, Version: resp.Version}
 	o.Restored, o.Filters = resp.Restored, resp.Filters
@@ -134,7 +135,7 @@ func DecodeOrigins(resp kctlmsg.Origins) Origins {
 	return o
 }
 
-// pastAfterDeletion returns what must be remembered of the source once the mirror is deleted.
+// pastAfterDeletion returns the record of the source that must be kept after the mirror is deleted.
 func (t Target) pastAfterDeletion() *metadata.MirrorHistory {
 	past := metadata.MirrorsOf(t.Image).History(t.Mirror.SourceID)
 	own := map[metadata.SecurityRecord]bool{}
@@ -148,7 +149,7 @@ func (t Target) pastAfterDeletion() *metadata.MirrorHistory {
 		return newer
 	})
 	for mt := range t.Mirror.Topics() {
-		if mt.State.Ended() { // otherwise the copy was given up, and no client has used it
+		if mt.State.Ended() { // otherwise the topic was abandoned before any client used it
 			noted := recordedSettings(metadata.MirrorsOf(t.Image).History(past.SourceID), mt)
 			past.Topics = append(past.Topics, pastTopic(mt, noted))
 		}

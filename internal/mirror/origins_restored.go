@@ -12,21 +12,21 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A main site that was restored from a backup has a new cluster id, under which its standby has no
-// origins. But it has its old topic ids, after any number of restores, so the standby recognises it
-// by those and nothing more is stored. Only a restored cluster may ask in this way, because every
-// copy has its source's topic id too.
+// A primary cluster that was restored from a backup has a new cluster id, for which its standby has
+// no origins. But it keeps its topic ids through any number of restores, so the standby recognises
+// it by those, and nothing more needs to be stored. Only a restored cluster may identify itself in
+// this way, because every mirror topic has the id of its source topic too.
 //
 // A backup is older than what the standby has copied. A rule that only the standby has was granted
-// since, and is copied. One that only the backup has was revoked since, at either site, and goes if
-// the standby's mirror would have copied it.
+// after the backup, and is copied. A rule that only the backup has was revoked after it, at either
+// site, and is removed if the standby's mirror would have copied it.
 
 func wasRestored(im *metadata.Image) bool {
 	r := metadata.RestoreOf(im)
 	return r != nil && r.GroupsMillis != 0
 }
 
-// OriginsRequest returns the question with which this cluster asks a source for its origins.
+// OriginsRequest returns the request with which this cluster asks a source for its origins.
 func OriginsRequest(im *metadata.Image) kctlmsg.OriginsRequest {
 	q := kctlmsg.OriginsRequest{ClusterID: im.ClusterID().String()}
 	if wasRestored(im) {
@@ -39,8 +39,9 @@ func OriginsRequest(im *metadata.Image) kctlmsg.OriginsRequest {
 	return q
 }
 
-// OriginsForRequest answers a cluster's question. Until topics are copied from a restored cluster itself,
-// it gets the ended copies from those that it replaces.
+// OriginsForRequest returns the origins that another cluster has requested. Until topics are
+// mirrored from a restored cluster itself, that cluster gets the origins of the ended mirrors of
+// the clusters that it replaces.
 func OriginsForRequest(im *metadata.Image, q kctlmsg.OriginsRequest) Origins {
 	o := OriginsOf(im, q.ClusterID)
 	if len(o.Topics) > 0 || len(q.RestoredTopics) == 0 {
@@ -69,7 +70,8 @@ func OriginsForRequest(im *metadata.Image, q kctlmsg.OriginsRequest) Origins {
 	return o
 }
 
-// replacedClusters returns the sources of the ended copies of restored topics, the latest first.
+// replacedClusters returns the ids of the clusters from which the restored topics were formerly
+// mirrored, most recently ended first.
 func replacedClusters(im *metadata.Image, isRestored func(topicID string) bool) []string {
 	ended := map[string]int64{}
 	add := func(source string, t *metadata.MirrorTopic) {
@@ -93,8 +95,9 @@ func replacedClusters(im *metadata.Image, isRestored func(topicID string) bool) 
 }
 
 // restoredRules returns this cluster's rules of one kind that the source's mirrors would have
-// copied from the cluster that it replaces. If they have copied none of the kind, they may have
-// lacked the permission. A Deny is left out, because a wrong guess about it would open the cluster.
+// copied from the cluster that this one replaces. If those mirrors copied no rule of that kind,
+// they may not have had the permission, and nothing is returned. A Deny is omitted, because
+// removing one by mistake would grant access.
 func (p *accessPlanner) restoredRules(k ruleKind) (rules []metadata.SecurityRecord) {
 	o := p.source.Origins
 	if !slices.ContainsFunc(o.Rules, func(r OriginRule) bool { return k.matches(r.SecurityRecord) }) {
@@ -106,7 +109,7 @@ func (p *accessPlanner) restoredRules(k ruleKind) (rules []metadata.SecurityReco
 	}
 	for _, filters := range o.Filters {
 		if _, err := ParseSettings(filters); err != nil {
-			continue // they are those of a later release
+			continue // the filters are from a later release
 		}
 		filter := newRuleFilter(&metadata.Mirror{Settings: filters}, scope)
 		for _, r := range localRules(p.here, kctlmsg.CompareRequest{ACLsKnown: true, QuotasKnown: filter.allQuotas}) {
@@ -118,8 +121,8 @@ func (p *accessPlanner) restoredRules(k ruleKind) (rules []metadata.SecurityReco
 	return rules
 }
 
-// warnOfRestoredTopics names the topics of which the source knows nothing when a restored cluster
-// returns. A standby forgets a topic that both sites have deleted before the failover.
+// warnOfRestoredTopics warns of the topics that the source has no record of when a restored cluster
+// fails back. A standby keeps no record of a topic that both sites deleted before the failover.
 func (d *differ) warnOfRestoredTopics() {
 	knowsThisCluster := len(d.Origins.Topics) > 0 && !d.Origins.Restored
 	if len(d.Adopted) == 0 || !wasRestored(d.View.Image) || knowsThisCluster {

@@ -6,12 +6,14 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// The stored form of metadata.MirrorPartition is fixed, and has one offset, At, for three purposes.
-// Only this file uses that field, and it gives each purpose a name:
+// The stored format of metadata.MirrorPartition is fixed, and its single offset field, At, has
+// three meanings. Only this file uses that field, and it has accessors for each meaning:
 //
-//	the partition has failed   where it differs from the source   Failure.StoreIn, divergenceOffset
-//	it is being copied         below where its keys are in doubt  StaleKeyRisk.StoreIn, StaleKeyRiskOf
-//	a failover has ended it    how far it had been copied         endedAt, copiedTo
+//   - In a failed partition, At is where the log diverges from the source (Failure.StoreIn,
+//     divergenceOffset).
+//   - In a partition that is being mirrored, keys below At may be stale (StaleKeyRisk.StoreIn,
+//     StaleKeyRiskOf).
+//   - After a failover, At is how far the partition had been copied (endedAt, copiedTo).
 
 func hasFailed(p metadata.MirrorPartition) bool { return p.Cause != 0 }
 
@@ -40,7 +42,7 @@ func divergenceOffset(p metadata.MirrorPartition, end int64) int64 {
 	return min(p.At, end)
 }
 
-// StaleKeyRiskOf returns the suspicion that the metadata stores for a partition.
+// StaleKeyRiskOf returns the risk that the metadata stores for a partition.
 func StaleKeyRiskOf(p metadata.MirrorPartition) StaleKeyRisk {
 	if hasFailed(p) || p.Reason == "" {
 		return StaleKeyRisk{}
@@ -48,8 +50,9 @@ func StaleKeyRiskOf(p metadata.MirrorPartition) StaleKeyRisk {
 	return StaleKeyRisk{Unchecked: p.FromScratch, At: p.At}
 }
 
-// StoreIn returns the state of a partition with the suspicion added. A failure leaves no room for
-// it, so the recovery of a partition whose keys are unchecked must copy all of it again.
+// StoreIn returns the state of a partition with the risk added. The state of a failed partition has
+// no room for the risk, so the recovery of a partition whose keys are unchecked must copy all of it
+// again.
 func (s StaleKeyRisk) StoreIn(p metadata.MirrorPartition) metadata.MirrorPartition {
 	p.FromScratch = p.FromScratch || s.Unchecked
 	switch {
@@ -63,14 +66,14 @@ func (s StaleKeyRisk) StoreIn(p metadata.MirrorPartition) metadata.MirrorPartiti
 	return p
 }
 
-// endedAt returns the state that a failover leaves of a partition.
+// endedAt returns the state of a partition after a failover.
 func endedAt(partition int32, copiedTo int64) metadata.MirrorPartition {
 	return metadata.MirrorPartition{Partition: partition, At: copiedTo}
 }
 
-// copiedTo returns, by partition, the offset up to which an ended copy was equal to its source, or
-// unknownEnd. After a failover from a source that still ran, a few more records may have arrived.
-// The list is empty after a failover by an earlier release.
+// copiedTo returns, by partition, the offset up to which a topic matched its source when mirroring
+// ended, or unknownEnd. After a failover from a source that was still running, a few more records
+// may have arrived. The list is empty if an earlier release performed the failover.
 func copiedTo(t *metadata.MirrorTopic) (ends []int64) {
 	if t.Ends != nil || !t.State.Ended() {
 		return t.Ends

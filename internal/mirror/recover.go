@@ -12,33 +12,33 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Recovery is what `kctl mirror recover` goes by.
+// Recovery is the input on which `kctl mirror recover` bases its decision.
 type Recovery struct {
 	Source       []SourceTopic // with their Starts
 	Progress     ProgressMap
-	DiscardOlder bool // the user gives up the older records that a partition cannot keep
+	DiscardOlder bool // the user accepts losing the older records that a partition cannot keep
 	Truncated    map[Truncation]TruncationResult
 }
 
-// Truncation asks for a partition's archive in the object store, Archive, to be cut to the offsets from
-// Start up to End. The archive would otherwise bring back the records that a recovery removes.
+// Truncation is a request to reduce a partition's archive in the object store to the offsets from
+// Start up to End. The archive would otherwise restore the records that a recovery removes.
 type Truncation struct {
 	metadata.PartitionID
 	Archive    metadata.ArchivePointer
 	Start, End int64
 }
 
-// TruncationResult is the shorter archive, or the reason why it could not be written.
+// TruncationResult is the truncated archive, or the reason why it could not be written.
 type TruncationResult struct {
 	Pointer metadata.ArchivePointer
 	Err     error
 }
 
-// Recover lets the failed partitions follow the source again, and copies again those that lack the
-// source's oldest records; Recovery.lossOf says what that removes. A topic that the source has
-// replaced is deleted and copied anew, so that it gets the new topic's id and loses the offsets of
-// its groups, as at the source. If the result has Truncations, it changes nothing: the caller
-// carries them out, and asks again.
+// Recover makes the failed partitions follow the source again, and recopies the partitions that are
+// missing the source's oldest records. Recovery.lossOf determines which records that removes. A
+// topic that was recreated at the source is deleted and mirrored again, so that it gets the new
+// topic id and loses its group offsets, as it did at the source. If the result has Truncations, it
+// changes nothing: the caller performs them, and calls Recover again.
 func (t Target) Recover(r Recovery) (a Action, failed error) {
 	var rewinds []metadata.Command
 	topics := t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return len(t.toRecover(mt, r)) > 0 })
@@ -98,8 +98,8 @@ func (t Target) toRecover(mt *metadata.MirrorTopic, r Recovery) (partitions []in
 	return partitions
 }
 
-// rewind returns the commands that remove a loss from a partition's log and archive, or else the
-// truncation that they need first.
+// rewind returns the commands that remove the offsets of loss from a partition's log and archive,
+// or else the archive truncation that must be performed first.
 func (t Target) rewind(local *metadata.Topic, loss kctlmsg.MirrorLoss, r Recovery,
 ) (commands []metadata.Command, missing []Truncation, _ error) {
 	id, archives := metadata.PartitionID{Topic: local.ID, Partition: loss.Partition}, metadata.ArchivesOf(t.Image)
@@ -133,7 +133,8 @@ func (t Target) rewind(local *metadata.Topic, loss kctlmsg.MirrorLoss, r Recover
 	}}), nil, nil
 }
 
-// LocalOverrides returns what the new copy of a replaced topic takes over from the local topic.
+// LocalOverrides returns the properties that a recreated mirror topic inherits from the local topic
+// that it replaces.
 func (t Target) LocalOverrides(local *metadata.Topic) LocalOverrides {
 	settings := maps.Clone(t.Image.Configs(topicResource(local.Name)))
 	maps.DeleteFunc(settings, func(name, _ string) bool {
@@ -142,9 +143,9 @@ func (t Target) LocalOverrides(local *metadata.Topic) LocalOverrides {
 	return LocalOverrides{Replicas: int16(len(local.Partitions[0].Replicas)), Settings: settings}
 }
 
-// UnverifiedNotes returns a note on the first partition that its leader has yet to compare with the
-// source, or whose leader has not seen the source's log start in starts. It returns nil if there is
-// none.
+// UnverifiedNotes returns a note about the first partition that its leader has yet to compare with
+// the source, or whose leader has not seen the source's log start offset in starts. It returns nil
+// if there is no such partition.
 func (t Target) UnverifiedNotes(progress ProgressMap, starts map[TopicPartition]int64) []kctlmsg.MirrorNote {
 	for _, mt := range t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return mt.State.IsFetching() }) {
 		local, exists := t.Image.TopicByID(mt.ID)

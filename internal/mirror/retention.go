@@ -8,9 +8,9 @@ import (
 )
 
 // Two logs with the same retention rarely start at the same offset, because each deletes whole
-// segments of its own. So a difference between the log starts means nothing by itself. It matters
-// only where the records in between are still within the retention: then somebody has trimmed the
-// one log, or the other has lost records.
+// segments of its own. A difference between the log start offsets is therefore normal. It matters
+// only if the records in between are still within the retention: then either one log has been
+// trimmed, or the other has lost records.
 
 // Retention is how much of a log a topic's settings keep. A negative value is no limit.
 type Retention struct {
@@ -18,7 +18,7 @@ type Retention struct {
 	Bytes int64
 }
 
-// RetainsSince returns the timestamp from which on the retention keeps every record of the log. ok is
+// RetainsSince returns the timestamp from which the retention keeps every record of the log. ok is
 // false if the log is so large that retention.bytes may delete newer records too.
 func (r Retention) RetainsSince(now time.Time, log LogState) (millis int64, ok bool) {
 	if r.Age >= 0 {
@@ -43,7 +43,7 @@ func (r Retention) Unexpired(now time.Time, log LogState, start int64, firstSinc
 }
 
 // SourceRetention returns the retention that the source applies to an adopted topic, if the topic
-// has kept a longer one of its own. local is that one.
+// has kept a longer retention of its own, which is passed as local.
 func SourceRetention(t *metadata.MirrorTopic, local Retention) (_ Retention, differs bool) {
 	source := local
 	for _, s := range t.Adopted.Declined {

@@ -34,8 +34,8 @@ type Settings struct {
 	Properties     Filter // by the name of the topic setting
 }
 
-// ParseSettings compiles the filters among a mirror's settings. It refuses any setting that is
-// neither a filter nor about the connection to the source.
+// ParseSettings compiles the filters among a mirror's settings. It rejects any setting that is
+// neither a filter nor a setting of the connection to the source.
 func ParseSettings(values map[string]string) (Settings, error) {
 	compiled := map[string]*regexp.Regexp{}
 	all := maps.Clone(filterDefaults)
@@ -75,9 +75,9 @@ func checkNonFilterSetting(name string) error {
 	return fmt.Errorf("unknown mirror setting %q; valid settings are %s, sasl.* and ssl.*", name, strings.Join(names, ", "))
 }
 
-// FollowsLogStart reports whether the local log start follows the source's. It does not if the user
-// has excluded a retention setting from copying, because the copy is then meant to keep records for
-// longer than the source.
+// FollowsLogStart reports whether the local log start offset follows the source's. It does not if
+// the user has excluded a retention setting from mirroring, because the mirror topic is then meant
+// to retain records for longer than the source.
 func (s Settings) FollowsLogStart() bool {
 	return s.Properties.Match("retention.ms") && s.Properties.Match("retention.bytes")
 }

@@ -11,19 +11,20 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// BrokerReports is what the brokers have reported about a mirror: the state that is not in the image.
+// BrokerReports is what the brokers have reported about a mirror: the state that is not in the
+// image.
 type BrokerReports struct {
 	Progress ProgressMap
-	// Synced has, for each partition, the offset up to which all in-sync replicas have the log on
-	// their disks. It is reported during a cut-over or with OpenTxns, and is -1 otherwise.
+	// Synced has, for each partition, the offset up to which all in-sync replicas have synced the
+	// log to disk. It is reported during a cutover or together with OpenTxns, and is -1 otherwise.
 	Synced   map[TopicPartition]int64
 	OpenTxns map[TopicPartition][]kctlmsg.OpenTxn // open transactions, if they were asked for
-	// PollerReport is nil if the controller did not answer, or has not begun to poll.
+	// PollerReport is nil if the controller did not respond, or has not begun to poll.
 	PollerReport *PollerReport
 	Stale        bool // see kctlmsg.MirrorsRequest.WithinMs
 }
 
-// PollerReport are what the controller has seen at the source.
+// PollerReport is what the controller's poller has observed at the source.
 type PollerReport struct {
 	SourceError   string
 	PolledMs      int64 // milliseconds since the last poll that succeeded; -1 if none has
@@ -31,12 +32,12 @@ type PollerReport struct {
 	OffsetsDue    bool // see OffsetsDue
 	OffsetsCapped bool // see CapsOffsets
 	Waiting       []kctlmsg.MirrorNote
-	// LateWrites has the offsets that the source has gained since the cut-over, by topic. It also names
-	// the topics that were created there since.
+	// LateWrites has, by topic, the number of offsets that the source has gained since the cutover.
+	// It also has an entry for each topic that was created at the source since then.
 	LateWrites map[string]int64
 }
 
-// StatusOptions say how Status shows a mirror.
+// StatusOptions control what Status reports about a mirror.
 type StatusOptions struct {
 	Delay      time.Duration // karst.mirror.delete.delay.ms
 	Partitions bool          // list every partition, not only those with an error
@@ -96,17 +97,17 @@ func Status(im *metadata.Image, m *metadata.Mirror, g BrokerReports, o StatusOpt
 	return s
 }
 
-// markStale keeps a mirror from looking caught up while its source does not answer the controller
-// or a leader. The local leaders know only the end offsets that the source last reported, so a lag
-// of 0 becomes "unknown". It runs after the lags were added up, so that a sum above 0 stays a
-// number, as a lower bound.
+// markStale prevents a mirror from appearing caught up while its source does not respond to the
+// controller or to a leader. The local leaders know only the end offsets that the source last
+// reported, so a lag of 0 becomes "unknown". markStale runs after the lags have been summed, so
+// that a positive sum remains a number, which is a lower bound.
 func markStale(s *kctlmsg.Mirror) {
 	mark := func(l *kctlmsg.MirrorLag, fetchFails bool) {
 		age := s.PolledMs
 		switch {
 		case l.LagRecords < 0:
 			return
-		case l.LagRecords == 0 && l.LagMs > 0: // the source has not answered a leader for sourceSilenceTimeout
+		case l.LagRecords == 0 && l.LagMs > 0: // a leader has had no response for sourceSilenceTimeout
 			age = l.LagMs
 		case s.SourceError != "":
 		case l.LagRecords == 0 && fetchFails:
@@ -144,7 +145,7 @@ func topicStatus(im *metadata.Image, m *metadata.Mirror, mt *metadata.MirrorTopi
 ) kctlmsg.MirrorTopic {
 	t := kctlmsg.MirrorTopic{
 		Name: mt.Name, ID: mt.ID.String(), State: stateNames[mt.State], Pending: pendingDeletions(mt, g, o.Delay),
-		Frozen:               mt.Frozen && mt.Ends != nil, // a cut-over ends only if the source shows its freeze
+		Frozen:               mt.Frozen && mt.Ends != nil, // a cutover completes only once the freeze is visible
 		MaxBytesBeforeFreeze: mt.UnfreezeTo, EndedAtMs: mt.EndedMillis, Ends: mt.Ends, AdoptedAtMs: mt.Adopted.Millis,
 	}
 	if !mt.SourceID.IsZero() {
@@ -268,17 +269,17 @@ func pendingDeletions(mt *metadata.MirrorTopic, g BrokerReports, delay time.Dura
 	return pending
 }
 
-// PendingTrims returns a topic's pending log starts that may be a mistake. It leaves out those that
-// retention or Kafka Streams has made, which they do all the time.
+// PendingTrims returns a topic's pending log start offsets that may result from a mistake. It omits
+// those caused by retention or by Kafka Streams, which both advance the log start continuously.
 func PendingTrims(t kctlmsg.MirrorTopic) []kctlmsg.MirrorPendingDeletion {
 	return slices.DeleteFunc(slices.Clone(t.Pending), func(p kctlmsg.MirrorPendingDeletion) bool {
 		return p.Unexpired == 0 || IsRepartitionTopic(t.Name)
 	})
 }
 
-// FailoverLosses lists what a failover would lose in each partition that is still being copied: the
-// last known lag, the open transactions, which are aborted, and why the copy has failed or is
-// suspect.
+// FailoverLosses lists what a failover would lose in each partition that is still being mirrored:
+// the last known lag, the open transactions, which are aborted, and the reason why the partition
+// has failed or may have stale keys.
 func (t Target) FailoverLosses(g BrokerReports) (losses []kctlmsg.MirrorLoss) {
 	for _, mt := range t.topicsNotEnded() {
 		local, exists := t.Image.TopicByID(mt.ID)

@@ -16,11 +16,12 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// The controller polls the source for its topics, and proposes only what differs here: new topics,
-// new partitions and changed settings. Each poll compares the whole state and remembers nothing, so
-// the next poll makes up for a lost proposal, and a new controller needs no handover. A poll never
-// removes a topic, because the copy may be the last one. If a topic is gone at the source, or has
-// another id there, the local leaders of its partitions notice that and mark them as failed.
+// The controller polls the source for its topics, and proposes only the differences: new topics,
+// new partitions and changed settings. Each poll compares the whole state and keeps no state of its
+// own, so the next poll makes up for a lost proposal, and a new controller needs nothing from the
+// previous one. A poll never deletes a topic, because the mirror topic may be the last copy of its
+// records. If a topic no longer exists at the source, or has a different id there, the local
+// leaders of its partitions detect that and mark the partitions as failed.
 
 // SourceTopic is a topic as the source describes it.
 type SourceTopic struct {
@@ -30,14 +31,15 @@ type SourceTopic struct {
 	// Settings is nil if the topic's settings have not been read. The topic is then checked for
 	// conflicts with local topics, but not created yet.
 	Settings map[string]SourceSetting
-	// Problem says why the topic's partitions or settings are unknown. Such a topic is not created,
-	// because it would get this cluster's default retention.
+	// Problem explains why the topic's partitions or settings are unknown. Such a topic is not
+	// created, because it would get this cluster's default retention.
 	Problem string
 	// Starts has the log start of each partition. Only a topic that is to be adopted needs it.
 	Starts []int64
-	// These say that the mirror's user lacks Read, and AlterConfigs, if permissions were asked for.
+	// These indicate that the mirror's user does not have the Read or the AlterConfigs permission.
+	// They are set only if permissions were requested.
 	ReadDenied, AlterConfigsDenied bool
-	AlterConfigsAllowed            bool // the source says that the user has AlterConfigs
+	AlterConfigsAllowed            bool // the source confirms the AlterConfigs permission
 }
 
 // FindTopic finds a topic in a list that is sorted by name.
@@ -51,7 +53,7 @@ func FindTopic(topics []SourceTopic, name string) (*SourceTopic, bool) {
 	return &topics[i], true
 }
 
-// Poll is the source's topics as they were read once, with the local state to compare them with.
+// Poll is one snapshot of the source's topics, together with the local state to compare them with.
 type Poll struct {
 	View         controller.View
 	Mirror       *metadata.Mirror
@@ -61,15 +63,16 @@ type Poll struct {
 	Delay        time.Duration // karst.mirror.delete.delay.ms
 	RandomInputs func() controller.RandomInputs
 	Origins      Origins // what the source has copied from this cluster
-	// Adopt lets an existing local topic become a copy. Only a user's request sets it. Otherwise
-	// two mirrors in opposite directions could make each other's live topics read-only.
+	// Adopt allows an existing local topic to become a mirror topic. Only a user's request sets it.
+	// Otherwise two mirrors in opposite directions could make each other's active topics read-only.
 	Adopt bool
-	// Replaced has, by name, the topics that `kctl mirror recover` has just deleted. Their new
-	// copies keep what was local to the old ones.
+	// Replaced has, by name, the topics that `kctl mirror recover` has just deleted. The new mirror
+	// topics keep the local overrides of the old ones.
 	Replaced map[string]LocalOverrides
 }
 
-// LocalOverrides is what this cluster has decided about a copy, and not the source.
+// LocalOverrides holds the properties of a mirror topic that this cluster determines, rather than
+// the source.
 type LocalOverrides struct {
 	Replicas int16
 	Settings map[string]string
@@ -78,21 +81,22 @@ type LocalOverrides struct {
 // TopicDiff is the result of comparing the source's topics with the local ones.
 type TopicDiff struct {
 	Change metadata.AlterMirror
-	// HasMore says that Change creates as many partitions as one command may, and that more are missing.
-	// The caller applies Change and then asks for the differences again.
+	// HasMore indicates that Change creates the maximum number of partitions for one command, and
+	// that more are missing. The caller applies Change and then calls DiffTopics again.
 	HasMore bool
-	// Rejected has a note for each selected topic that cannot be copied. Its Text is only the reason.
+	// Rejected has a note for each selected topic that cannot be mirrored. Its Text contains only
+	// the reason.
 	Rejected []kctlmsg.MirrorNote
 	Skipped  []kctlmsg.MirrorNote // the topic settings that are not copied, and why
 	Adopted  []string
 }
 
-// OwnerName returns the text that names a mirror as the owner of its partitions, for example in the
-// error that refuses a producer.
+// OwnerName returns the text that identifies a mirror as the owner of its partitions, for example
+// in the error with which a produce request is rejected.
 func OwnerName(mirror string) string { return fmt.Sprintf("mirror %q", mirror) }
 
-// ownedBy reports whether a local topic is a copy that the named mirror owns. The topic's id does
-// not prove that: after the topic was deleted, another mirror may have created one with the same
+// ownedBy reports whether a local topic is a mirror topic of the named mirror. A matching topic id
+// is not sufficient: after the topic was deleted, another mirror may have created one with the same
 // id.
 func ownedBy(t *metadata.Topic, mirror string) bool {
 	c := metadata.IngestOf(t)
@@ -104,7 +108,7 @@ func (s Settings) Selects(topic string) bool {
 	return s.Topics.Match(topic) && !metadata.IsInternal(topic)
 }
 
-// DiffTopics returns the change that makes the mirror's topics like the source's.
+// DiffTopics returns the change that makes the mirror's topics match the source's.
 func (p Poll) DiffTopics() TopicDiff {
 	d := differ{Poll: p, partitionsLeft: controller.MaxPartitionsPerRequest, weaker: weakerTopics{}}
 	d.Change, d.own = p.Mirror.Alter(), OriginsOf(p.View.Image, p.Mirror.SourceID)
@@ -136,7 +140,7 @@ func (p Poll) DiffTopics() TopicDiff {
 	return d.TopicDiff
 }
 
-// differ builds the Differences of one Poll.
+// differ builds the TopicDiff of one Poll.
 type differ struct {
 	Poll
 	TopicDiff
@@ -145,14 +149,15 @@ type differ struct {
 	weaker         weakerTopics
 }
 
-// addTopic creates the copy of a topic, or adopts the local topic of that name. If the mirror
-// had a copy that was deleted here, deleted is the mirror's entry for it, and else nil.
+// addTopic creates a mirror topic, or adopts the local topic with the same name. If the mirror had
+// such a topic and it was deleted locally, deleted is the mirror's entry for it. Otherwise deleted
+// is nil.
 func (d *differ) addTopic(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 	mt := metadata.MirrorTopic{Name: s.Name, SourceID: s.ID, State: d.Mirror.State}
 	if deleted != nil {
 		mt.Frozen, mt.UnfreezeTo = deleted.Frozen, deleted.UnfreezeTo
 	}
-	if mt.State == metadata.MirrorStopping { // the new topic joins the cut-over of the whole mirror
+	if mt.State == metadata.MirrorStopping { // the new topic joins the cutover of the whole mirror
 		for other := range d.Mirror.Topics() {
 			if other.DeadlineMillis > mt.DeadlineMillis {
 				mt.DeadlineMillis, mt.Freeze = other.DeadlineMillis, other.Freeze
@@ -187,7 +192,7 @@ func (d *differ) addTopic(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 	if err != nil {
 		return err
 	}
-	maps.Copy(create.Configs, local.Topic) // with their marks
+	maps.Copy(create.Configs, local.Topic) // including each value's config.ValueOrigin
 	local.Topic, local.DefaultMinISR = create.Configs, metadata.DefaultMinISR(len(create.Partitions[0]))
 	d.noteSettings(s, local, skipped)
 	if !d.reservePartitions(len(create.Partitions)) {
@@ -203,8 +208,8 @@ func (d *differ) addTopic(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 	return nil
 }
 
-// dropDeleted drops the entries of topics that both clusters have deleted. Their lag would be
-// unknown for ever.
+// dropDeleted removes the entries of topics that were deleted in both clusters. Their lag would
+// otherwise remain unknown indefinitely.
 func (d *differ) dropDeleted() {
 	for mt := range d.Mirror.Topics() {
 		_, here := d.View.Image.TopicByID(mt.ID)
@@ -215,7 +220,7 @@ func (d *differ) dropDeleted() {
 	}
 }
 
-// syncTopic adds the partitions that a copy lacks, and brings its settings up to date.
+// syncTopic adds the missing partitions to a mirror topic, and updates its settings.
 func (d *differ) syncTopic(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topic) {
 	if !mt.State.IsFetching() || s.Replaces(&mt) {
 		return
@@ -275,7 +280,8 @@ func (d *differ) reservePartitions(partitions int) bool {
 	return true
 }
 
-// noteSettings reports the source's values that a copy does not get. local is what it has instead.
+// noteSettings reports the source's values that a mirror topic does not get. local has the values
+// that it uses instead.
 func (d *differ) noteSettings(s *SourceTopic, local config.Layers, skipped []string) {
 	for _, reason := range skipped {
 		d.Skipped = append(d.Skipped, kctlmsg.MirrorNote{Topic: s.Name, Text: "topic " + s.Name + ": " + reason})
@@ -298,9 +304,9 @@ func (s *SourceTopic) highestLeaderEpoch() (highest metadata.LeaderEpoch) {
 	return highest
 }
 
-// ingestState returns the copy state that a partition should have, given the mirror's entry for its
-// topic. A failed partition may have the last copy of its records, so Hold suspends its retention
-// and compaction.
+// ingestState returns the ingest state that a partition should have, given the mirror's entry for
+// its topic. A failed partition may have the last copy of its records, so Hold suspends its
+// retention and compaction.
 func ingestState(mirror string, t *metadata.MirrorTopic, partition int32) metadata.Ingest {
 	c := metadata.Ingest{Phase: metadata.IngestRunning, Owner: OwnerName(mirror), HoldRetention: t.Partition(partition).Cause != 0}
 	if t.State == metadata.MirrorStopping {
@@ -325,8 +331,8 @@ func ingestChanges(im *metadata.Image, mirror string, mt *metadata.MirrorTopic) 
 	return changes
 }
 
-// SyncIngestState returns the change that brings the copy state of all partitions up to date. In practice it
-// suspends retention and compaction on the partitions that have failed.
+// SyncIngestState returns the change that updates the ingest state of all partitions. In practice,
+// it suspends retention and compaction on the partitions that have failed.
 func SyncIngestState(im *metadata.Image, m *metadata.Mirror) metadata.AlterMirror {
 	var changes []metadata.IngestChange
 	for t := range m.Topics() {
@@ -335,8 +341,8 @@ func SyncIngestState(im *metadata.Image, m *metadata.Mirror) metadata.AlterMirro
 	return withIngestChanges(m.Alter(), changes)
 }
 
-// EditTopics returns the change that applies edit to the mirror's entries for some topics, and updates
-// the copy state of their partitions to match. edit gets a copy of each entry.
+// EditTopics returns the change that applies edit to the mirror's entries for some topics, and
+// updates the ingest state of their partitions to match. edit receives a copy of each entry.
 func EditTopics(im *metadata.Image, m *metadata.Mirror, topics []*metadata.MirrorTopic, edit func(*metadata.MirrorTopic),
 ) metadata.AlterMirror {
 	c := m.Alter()

@@ -161,7 +161,8 @@ func TestExcludedSettingsStayLocal(t *testing.T) {
 	c.wantSettings("a", "retention.ms=-1", "retention.bytes=-1", "segment.ms=7")
 }
 
-// A shorter retention or another policy waits; a cut-over applies it, a failover does not.
+// A shorter retention or another cleanup policy is delayed. A cutover applies it, and a failover
+// does not.
 func TestSettingsThatDeleteRecordsWaitForDeleteDelay(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1, "retention.ms=-1", "retention.bytes=100", "cleanup.policy=delete"))
 	c.poll()
@@ -219,7 +220,8 @@ func TestManyPartitionsAreCreatedInSeveralCommands(t *testing.T) {
 	}
 }
 
-// Only a request makes a local topic a copy, and only one that was copied between the two clusters.
+// Only a user's request turns a local topic into a mirror topic, and only if it was previously
+// mirrored between the two clusters.
 func TestLocalTopicIsAdoptedOnlyOnRequest(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 2, "retention.ms=1"), sourceTopic("b", 1), sourceTopic("c", 1),
 		sourceTopic("d", 1), sourceTopic("e", 1))

@@ -15,22 +15,22 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A copy gets the settings that are in effect for the topic at the source, including those that
-// come from the defaults of the source's brokers. If only the topic's own settings were copied,
-// this cluster's default retention of seven days would delete what the source keeps for ever. A new
-// value that would delete more records than the present one is applied only after
-// karst.mirror.delete.delay.ms, so that one mistake at the source does not empty the copy too. A
-// number that is out of range here becomes the nearest one, and another invalid value is skipped.
-// Both are reported, and do not stop the copy.
+// A mirror topic gets the settings that are in effect for the topic at the source, including those
+// that come from the defaults of the source's brokers. If only the topic-level overrides were
+// copied, this cluster's default retention of seven days would delete records that the source
+// retains indefinitely. A new value that would delete more records than the current one is applied
+// only after karst.mirror.delete.delay.ms, so that one mistake at the source does not also empty
+// the mirror topic. A number that is out of range locally is replaced by the nearest valid one, and
+// any other invalid value is skipped. Both cases are reported, and neither stops mirroring.
 //
-// config.CarryPolicyOf says which settings travel. Each value is stored with its config.ValueOrigin, so that
-// the end of the copy and a return can tell what users have chosen. The maps of settings in this
-// package hold such stored texts.
+// config.CarryPolicyOf determines which settings are mirrored. Each value is stored together with its
+// config.ValueOrigin, so that the end of mirroring and a failback can identify the values that users
+// have chosen. The settings maps in this package hold values in that stored form.
 
 const (
-	// A cut-over freezes a topic at the source by setting MaxMessageBytes to FrozenBytes. Only
-	// transaction markers and tiny records fit then. With a smaller value, Kafka could not end a
-	// transaction.
+	// A cutover freezes a topic at the source by setting MaxMessageBytes to FrozenBytes. Only
+	// transaction markers and tiny records fit within that limit. With a smaller value, Kafka could
+	// not end a transaction.
 	MaxMessageBytes = "max.message.bytes"
 	FrozenBytes     = "78"
 
@@ -44,21 +44,23 @@ const (
 	timestampBefore     = "message.timestamp.before.max.ms"
 )
 
-// retainAll has the values with which a topic keeps all its records. A copy gets them if the source
-// does not report one of these settings, or reports a value that is not valid here.
+// retainAll has the values with which a topic retains all its records. A mirror topic gets them if
+// the source does not report one of these settings, or reports a value that is not valid locally.
 var retainAll = map[string]string{cleanupPolicy: "delete", retentionMs: "-1", retentionBytes: "-1"}
 
 func guard(name string) string { return storedAs(config.OriginMirrorGuard, retainAll[name]) }
 
-// storedAs returns a value, which may be a stored text, with the mark of a setter.
+// storedAs returns the stored form of a value with the given setter. value may already be in stored
+// form.
 func storedAs(as config.ValueOrigin, value string) string {
 	return config.StoredValue{Value: config.ParseStored(value).Value, Origin: as}.Text()
 }
 
 func isFreeze(name, value string) bool { return name == MaxMessageBytes && value == FrozenBytes }
 
-// initialSettings returns the settings with which a new copy begins, before the source's are added.
-// With them it has no retention limit if the source's retention is excluded from copying.
+// initialSettings returns the settings with which a new mirror topic begins, before the source's
+// are added. They ensure that it has no retention limit if the source's retention is excluded from
+// mirroring.
 func initialSettings(chosen map[string]string) map[string]string {
 	settings := map[string]string{retentionMs: guard(retentionMs), retentionBytes: guard(retentionBytes)}
 	maps.Copy(settings, chosen)
@@ -68,7 +70,7 @@ func initialSettings(chosen map[string]string) map[string]string {
 // SourceSetting is the value that is in effect for a topic's setting at the source.
 type SourceSetting = kctlmsg.SourceSetting
 
-// setterOf returns how a copy stores a value of its source.
+// setterOf returns the config.ValueOrigin with which a mirror topic stores a value of its source.
 func setterOf(s SourceSetting) config.ValueOrigin {
 	switch as := config.ValueOrigin(s.SynonymValue); {
 	case as == config.OriginMirrorGuard:
@@ -83,21 +85,21 @@ func (s Settings) copiesSetting(name string) bool {
 	return s.Properties.Match(name) && config.CarryPolicyOf(config.ScopeTopic, name).Mirrored()
 }
 
-// Overwrites reports whether the mirror undoes a change that somebody makes to the named setting
-// of a copy, whatever the source has.
+// Overwrites reports whether the mirror reverts a local change to the named setting of a mirror
+// topic, whatever value the source has.
 func (s Settings) Overwrites(name string) bool {
 	return s.copiesSetting(name) && config.CarryPolicyOf(config.ScopeTopic, name) != config.CarryOverridable
 }
 
-// settingsPlan is what a poll makes of the settings of an existing copy.
+// settingsPlan is the result of a poll for the settings of an existing mirror topic.
 type settingsPlan struct {
 	after             config.Layers
 	pending, declined []metadata.PendingSetting
 	skipped           []string // why values of the source are not copied
 }
 
-// planSettings compares a copy's settings with the source's. a is nil unless the topic is adopted
-// now.
+// planSettings compares a mirror topic's settings with the source's. a is nil unless the topic is
+// being adopted now.
 func (p Poll) planSettings(source map[string]SourceSetting, mt *metadata.MirrorTopic, a *adoption) settingsPlan {
 	local := p.topicLayers(mt.Name)
 	if a != nil {
@@ -143,8 +145,9 @@ func settingsChange(im *metadata.Image, topic string, after map[string]string) [
 	return []metadata.Command{c}
 }
 
-// wantedSettings returns the values that the copy should have, and a reason for each of the
-// source's settings that is skipped. local.Topic has the settings that are set on the copy now.
+// wantedSettings returns the values that the mirror topic should have, and a reason for each of the
+// source's settings that is skipped. local.Topic has the settings that are currently set on the
+// mirror topic.
 func wantedSettings(source map[string]SourceSetting, mirror Settings, local config.Layers,
 ) (want map[string]string, skipped []string) {
 	want = map[string]string{}
@@ -182,8 +185,8 @@ func wantedSettings(source map[string]SourceSetting, mirror Settings, local conf
 }
 
 // liftIneffectiveLimits sets the retention in want to unlimited if the source's cleanup policy
-// ignores retention and the copy's policy does not. The two policies differ if the source's is
-// excluded from copying or is not valid here.
+// ignores retention and the mirror topic's policy does not. The two policies differ if the source's
+// is excluded from mirroring or is not valid locally.
 func liftIneffectiveLimits(want map[string]string, source map[string]SourceSetting, local config.Layers,
 ) (skipped []string) {
 	policy, copied := want[cleanupPolicy]
@@ -210,8 +213,8 @@ func compacts(policy string) bool { return slices.Contains(policies(policy), "co
 
 func hasRetention(policy string) bool { return slices.Contains(policies(policy), "delete") }
 
-// gainsRetention reports whether the wanted cleanup policy has a retention and the local one has
-// none.
+// gainsRetention reports whether the wanted cleanup policy includes "delete" and the local one does
+// not.
 func gainsRetention(want map[string]string, local config.Layers) bool {
 	have, _ := local.TopicValue(cleanupPolicy)
 	return hasRetention(want[cleanupPolicy]) && !hasRetention(have.Value)
@@ -261,8 +264,8 @@ var unlimitedIfNegative = []string{
 	MaxMessageBytes, timestampAfter, timestampBefore,
 }
 
-// nearestValue returns, for a whole number outside a setting's range, the nearest one that keeps as
-// much. It returns any other value as it is.
+// nearestValue returns, for an integer outside a setting's range, the nearest valid value that
+// retains at least as much. It returns any other value unchanged.
 func nearestValue(o config.Option, value string) string {
 	n, err := strconv.ParseInt(value, 10, 64) // beyond 64 bits, n is the nearest number
 	bounds := strings.Split(strings.Trim(o.Valid, "[]"), ",")
@@ -312,14 +315,15 @@ func dropConflicts(want map[string]string, local config.Layers) (skipped []strin
 	return skipped
 }
 
-// dueSettings returns the settings that the copy gets now, and the wanted values that wait
-// for the delete delay. The delay of a value runs from when it was first seen, as long as the
+// dueSettings returns the settings that the mirror topic gets now, and the wanted values that must
+// wait for the delete delay. The delay of a value runs from when it was first seen, as long as the
 // source keeps that value.
 //
-// If the source changes to a cleanup policy without retention, the old policy stays here during the
-// delay, and must not delete what the source now keeps. So retention becomes unlimited at once, and
-// the source's limits are applied together with the new policy. The same holds for compaction, so a
-// policy without it applies at once. If that brings a retention, the limits wait for the delay.
+// If the source changes to a cleanup policy without "delete", the old policy remains in effect
+// locally during the delay, and must not delete what the source now retains. Retention therefore
+// becomes unlimited immediately, and the source's limits are applied together with the new policy.
+// The same reasoning applies to compaction, so a policy without "compact" is applied immediately.
+// If that policy enables retention, the retention limits wait for the delay.
 func dueSettings(want map[string]string, local config.Layers, before []metadata.PendingSetting,
 	now time.Time, delay time.Duration,
 ) (after map[string]string, pending []metadata.PendingSetting) {
@@ -343,7 +347,7 @@ func dueSettings(want map[string]string, local config.Layers, before []metadata.
 			if name == cleanupPolicy {
 				suspendLimits = hasRetention(have.Value) && !hasRetention(value.Value)
 			}
-		case notTheMirrors && !value.Origin.ChosenByUser() && own.Value == value.Value: // it stays the topic's own
+		case notTheMirrors && !value.Origin.ChosenByUser() && own.Value == value.Value: // it remains a topic-level override
 		case !value.Origin.ChosenByUser() && !config.CarryPolicyOf(config.ScopeTopic, name).WithDefault():
 			delete(after, name)
 		default:
@@ -353,8 +357,8 @@ func dueSettings(want map[string]string, local config.Layers, before []metadata.
 	return after, pending
 }
 
-// pendingSetting returns the entry for a value that waits. A user's value is stored there without a
-// mark.
+// pendingSetting returns the entry for a value that is waiting for the delete delay. A value that a
+// user has chosen is stored in it without a config.ValueOrigin.
 func pendingSetting(name string, value config.StoredValue, before []metadata.PendingSetting, now time.Time,
 ) metadata.PendingSetting {
 	p := metadata.PendingSetting{Name: name, Value: value.Value, SeenMillis: now.UnixMilli()}

@@ -11,16 +11,19 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// An adopted topic has settings that its users gave it, and a return carries only what a user has
-// changed at the standby. So the adoption declines two kinds of the source's values. One that no
-// user has changed there stays declined for as long as the source has it. A retention that is
-// shorter than the local one stays declined until the source lowers it further.
+// An adopted topic has the settings that its users gave it, and a failback copies only what a user
+// has changed on the standby. An adoption therefore declines (does not apply) two kinds of the
+// source's values. A value that no user has changed on the standby remains declined for as long as
+// the source has it. A retention that is shorter than the local one remains declined until the
+// source lowers it further.
 //
-// A cleanup policy that ends the local compaction is taken, and yet listed among the declined
-// values. That tells the cut-over that the source may have records which are gone here.
+// A cleanup policy that ends local compaction is applied, but is also listed among the declined
+// values. That indicates to the cutover that the source may have records which have been removed
+// locally.
 
-// adoption is what the source says about the end of its copy of a topic that is being adopted. The
-// zero value says nothing.
+// adoption is what the source reports about the settings that a topic had when the source stopped
+// mirroring it. It is used while that topic is being adopted. The zero value means that the source
+// reported nothing.
 type adoption struct {
 	kctlmsg.EndedSettings
 	restored bool // the local topic comes from a backup, so what the source has copied is newer
@@ -34,8 +37,8 @@ func (d *differ) adoptionOf(t *metadata.Topic) *adoption {
 	return &adoption{*o.Settings, d.Origins.Restored}
 }
 
-// unset removes from local.Topic what a user has unset at the source. A value that keeps more
-// records than this cluster's default is only handed over to the mirror.
+// unset removes from local.Topic the settings that a user has unset at the source. A value that
+// retains more records than this cluster's default is kept, but is marked as set by the mirror.
 func (a *adoption) unset(source map[string]SourceSetting, s Settings, local config.Layers) {
 	defaults := local
 	defaults.Topic = nil
@@ -53,8 +56,8 @@ func (a *adoption) unset(source map[string]SourceSetting, s Settings, local conf
 	}
 }
 
-// declines reports whether a wanted value would replace what users have made of a setting here,
-// although no user has changed it at the source.
+// declines reports whether a wanted value would override the local users' choice for a setting,
+// although no user has changed that setting at the source.
 func (a *adoption) declines(name, wanted string, source SourceSetting, local config.Layers) bool {
 	text, set := local.Topic[name]
 	own, want := config.ParseStored(text), config.ParseStored(wanted)
@@ -74,7 +77,7 @@ func (a *adoption) declines(name, wanted string, source SourceSetting, local con
 		return had && config.ParseStored(then).Origin.ChosenByUser() && config.ParseStored(then).Value == want.Value
 	case source.Explicit || chosen:
 		return true
-	default: // each site has its own defaults, but the return must not delete what the source's keeps
+	default: // each site has its own defaults, but a failback must not delete what the source retains
 		have, _ := local.TopicValue(name)
 		return !keepsMore(name, wanted, have.Value)
 	}
@@ -89,8 +92,8 @@ func keepsMore(name, value, other string) bool {
 		canonicalLimit(name, value) > canonicalLimit(name, other)
 }
 
-// decline removes from want the values that an adopted topic does not take, and returns them. Only
-// an adoption adds to those that were declined before; a is nil afterwards.
+// decline removes from want the values that an adopted topic does not apply, and returns them. Only
+// an adoption adds to the previously declined values; in later polls, a is nil.
 func decline(want map[string]string, source map[string]SourceSetting, local config.Layers,
 	before []metadata.PendingSetting, a *adoption,
 ) (declined []metadata.PendingSetting) {
@@ -99,7 +102,8 @@ func decline(want map[string]string, source map[string]SourceSetting, local conf
 		value, wanted := want[name]
 		then, was := findSetting(before, name)
 		isNew := a != nil && config.ParseStored(local.Topic[name]).Origin != config.OriginMirrorGuard
-		// A local limit that has had no effect must not get one from a new policy.
+		// A local retention limit that has had no effect so far must not be activated by a new
+		// cleanup policy.
 		activates := (name == retentionMs || name == retentionBytes) && gainsRetention(want, local)
 		switch {
 		case was && isFreeze(name, source[name].Value):
@@ -131,15 +135,16 @@ func decline(want map[string]string, source map[string]SourceSetting, local conf
 	return declined
 }
 
-// indicatesCompaction reports whether a declined cleanup policy says that only this site may have
-// compacted. One that both sites had at the adoption has no mark: only its setter is declined.
+// indicatesCompaction reports whether a declined cleanup policy means that only this site may have
+// compacted the topic. A policy that both sites had at the time of the adoption is stored without a
+// config.ValueOrigin, because only its setter was declined.
 func indicatesCompaction(policy metadata.PendingSetting) bool {
 	return config.ParseStored(policy.Value).Origin != config.OriginUser && !compacts(policy.Value)
 }
 
 // CompactedTo returns the offset below which records may have replaced earlier ones, in a partition
-// whose leader has compacted up to reach. If the adoption has ended the compaction, another replica
-// may have come further.
+// whose leader has compacted up to cleanedTo. If the adoption has ended compaction, another replica
+// may have compacted further.
 func CompactedTo(cleanedTo int64, adopted metadata.Adoption) int64 {
 	if policy, noted := findSetting(adopted.Declined, cleanupPolicy); noted && indicatesCompaction(policy) {
 		return math.MaxInt64

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// twoSites returns a main site with the topic a, and a standby with other defaults.
+// twoSites returns a primary cluster with the topic a, and a standby with other defaults.
 func twoSites(t *testing.T, settings string) (main, standby *fakeCluster) {
 	main, standby = newFakeCluster(t), newFakeCluster(t)
 	standby.apply(metadata.SetConfigs{
@@ -104,8 +104,8 @@ func (c *fakeCluster) wantStored(want string) {
 func TestFailbackCopiesOnlySettingsChangedByUsers(t *testing.T) {
 	const compact, cache = "cleanup.policy=compact", "karst.durability=cache"
 	const three, unset = cache + " flush.ms=1 segment.ms=2", "karst.durability flush.ms segment.ms"
-	// copied and lost are changes at the main site; early and late are changes at the standby,
-	// before and after the failover.
+	// copied and lost are changes on the primary; early and late are changes on the standby, before
+	// and after the failover.
 	for name, c := range map[string]struct{ first, exclude, copied, lost, early, late, want string }{
 		"defaults":            {},
 		"own, as the default": {first: "retention.ms=604800000", want: "retention.ms=604800000"},

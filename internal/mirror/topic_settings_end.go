@@ -11,13 +11,15 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// At the end of a copy, the inherited values that equal this cluster's defaults go, so that the
-// topic follows those like any other. Guards stay, since only a user may give up their records. The
-// cluster notes what is left. Only that note tells a return which settings users have changed here
-// since, and which never arrived.
+// When mirroring ends, the inherited values that equal this cluster's defaults are removed, so that
+// the topic follows those defaults like any other topic. Guards remain, because only a user may
+// decide to discard the records that they protect. The cluster records the remaining settings. Only
+// that record lets a failback determine which settings users have changed here since, and which
+// never arrived.
 
-// withEndOfSettings adds that to the change c, which ends the copies of the topics in c.Put. A
-// cut-over also applies the pending settings, unless the user keeps the records.
+// withEndOfSettings adds that cleanup and that record to the change c, which ends the mirroring of
+// the topics in c.Put. A cutover also applies the pending settings, unless the user chose to keep
+// the records.
 func (t Target) withEndOfSettings(c metadata.AlterMirror, cutover bool) metadata.AlterMirror {
 	var noted []metadata.MirrorTopic
 	for _, ended := range c.Put {
@@ -53,8 +55,9 @@ func (t Target) withEndOfSettings(c metadata.AlterMirror, cutover bool) metadata
 	return c
 }
 
-// recordedSettings returns the settings that were noted at the end of a copy, after an empty entry.
-// That tells a topic without settings from a copy that ended under 0.4.0, which noted nothing.
+// recordedSettings returns the settings that were recorded when a topic's mirroring ended, preceded
+// by an empty entry. The empty entry distinguishes a topic without settings from one whose
+// mirroring ended under 0.4.0, which recorded nothing.
 func recordedSettings(past metadata.MirrorHistory, t *metadata.MirrorTopic) []metadata.PendingSetting {
 	i, found := slices.BinarySearchFunc(past.Topics, t.Name, func(p metadata.MirrorTopic, name string) int {
 		return strings.Compare(p.Name, name)
@@ -65,8 +68,8 @@ func recordedSettings(past metadata.MirrorHistory, t *metadata.MirrorTopic) []me
 	return past.Topics[i].Pending
 }
 
-// endedSettings is recordedSettings as the origins report them: without those that a user has set
-// since, even to the same value.
+// endedSettings returns recordedSettings as the origins report them: without the settings that a
+// user has set since, even to the same value.
 func endedSettings(im *metadata.Image, past metadata.MirrorHistory, t *metadata.MirrorTopic) *kctlmsg.EndedSettings {
 	settings := recordedSettings(past, t)
 	if len(settings) == 0 {
@@ -81,7 +84,7 @@ func endedSettings(im *metadata.Image, past metadata.MirrorHistory, t *metadata.
 	return ended
 }
 
-// noteKeptSettings names the settings that topics keep in place of their cancelled pending ones.
+// noteKeptSettings reports the settings that topics keep in place of their cancelled pending ones.
 func (t Target) noteKeptSettings(a *Action, topics []*metadata.MirrorTopic) {
 	for _, mt := range topics {
 		var kept, flags []string
@@ -106,7 +109,8 @@ func (t Target) noteKeptSettings(a *Action, topics []*metadata.MirrorTopic) {
 	}
 }
 
-// noteGuards names the values that outlast a cut-over although they are there only to keep records.
+// noteGuards reports the values that remain after a cutover although they were set only to retain
+// records.
 func (t Target) noteGuards(a *Action, topics []*metadata.MirrorTopic) {
 	for _, mt := range topics {
 		settings := storedSettings(t.Image, mt.Name)

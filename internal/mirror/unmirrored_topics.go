@@ -9,12 +9,12 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Some topics of the source have no copy although nothing has failed, and their absence does harm
-// later. One is the topic of the schema registry: a record names its schema only by an id, so in a
-// cluster with other schemas it is decoded by a wrong one, without any error. The others are topics
-// that were deleted here after a rehearsal, which the next failover would lack.
+// Some source topics are not mirrored although nothing has failed, and their absence causes harm
+// later. One is the schema registry's topic: a record refers to its schema only by id, so a cluster
+// with different schemas decodes it with the wrong one, without any error. The others are topics
+// that were deleted locally after a failover drill, which would be missing in the next failover.
 
-// defaultSchemasTopic is where a schema registry keeps its state, unless it is told otherwise.
+// defaultSchemasTopic is the topic in which a schema registry stores its state by default.
 const defaultSchemasTopic = "_schemas"
 
 func schemasTopic(v controller.View) string {
@@ -23,7 +23,8 @@ func schemasTopic(v controller.View) string {
 	return topic.Value
 }
 
-// nameTakenError refuses a topic of the source whose name another topic has here.
+// nameTakenError returns the error for a source topic whose name is already used by a different
+// local topic.
 func nameTakenError(v controller.View, topic string) error {
 	if topic != schemasTopic(v) {
 		return fmt.Errorf("a different topic with this name exists in this cluster; delete it, or add it to %s", TopicsExclude)

@@ -30,11 +30,12 @@ type archiveParts struct {
 	gate     backup.TxnGate
 	deleted  *backup.DeletedTopics
 	backups  *backup.Service
-	// builtBackups is backups, for the reader, which runs before that is built.
+	// builtBackups publishes backups to the reader, which starts before the backup service is
+	// built.
 	builtBackups atomic.Pointer[backup.Service]
 }
 
-// reportSuspectObject reports an object that seems to be lost; see backup.Service.ReportLost.
+// reportSuspectObject reports an object that appears to be lost; see backup.Service.ReportLost.
 func (a *archiveParts) reportSuspectObject(k archive.Key) {
 	if s := a.builtBackups.Load(); s != nil {
 		s.ReportLost(k)
@@ -66,7 +67,7 @@ func (n *Node) openArchive(parts *components) (err error) {
 			return metadata.ArchivesOf(n.quorum.Image()).Pointer(id.Topic, id.Partition)
 		},
 	})
-	parts.start("reads from the object store", a.reader.Run, nil) // the reader outlives the partitions
+	parts.start("reads from the object store", a.reader.Run, nil) // stops after the partitions
 	return nil
 }
 

@@ -21,7 +21,7 @@ func (n *Node) newBackups() *backup.Service {
 	})
 }
 
-// watchDeletedTopics has the metadata log report the deletions that need a backup.
+// watchDeletedTopics makes the metadata log report the topic deletions that need a backup.
 func (n *Node) watchDeletedTopics(o *quorum.Options) {
 	if n.o.Config.Store.URL == "" {
 		return

@@ -34,7 +34,8 @@ func (n *Node) openAuthn(_ context.Context, parts *components) error {
 	return err
 }
 
-// authSettings returns settings whose Logins include the changes made at run time.
+// authSettings returns the broker's settings, including the dynamic changes of its TLS and SASL
+// settings.
 func (n *Node) authSettings(im *metadata.Image) (*config.Broker, error) {
 	if len(n.o.Config.Security) == 0 {
 		return n.o.Config, nil
@@ -42,7 +43,7 @@ func (n *Node) authSettings(im *metadata.Image) (*config.Broker, error) {
 	return authn.EffectiveConfig(n.o.Static, im.Configs(metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(n.id))}))
 }
 
-// checkAuthChange refuses a change of this broker's TLS and SASL settings that it could not apply.
+// checkAuthChange rejects a change of this broker's TLS and SASL settings that it could not apply.
 // It serves as broker.Options.CheckSettings.
 func (n *Node) checkAuthChange(im *metadata.Image, change metadata.SetConfigs) error {
 	before, after := im.Configs(change.Resource), map[string]string{}

@@ -17,8 +17,8 @@ import (
 	"github.com/karstlog/karst/internal/util/taskhealth"
 )
 
-// openAuthorizer sets up the authorizer and the audit log. If neither is configured, n.guard stays nil
-// and costs nothing.
+// openAuthorizer sets up the authorizer and the audit log. If neither is configured, n.authorizer
+// stays nil and costs nothing.
 func (n *Node) openAuthorizer(_ context.Context, parts *components) (err error) {
 	if n.audit, err = startAudit(n.o, n.failures, parts); err != nil {
 		return fmt.Errorf("cannot open the audit log (karst.audit.log): %w", err)

@@ -10,12 +10,12 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// storeProbeTimeout is how long the object store may take to answer a probe. If it takes longer,
-// the balancer does not move tiered partitions.
+// storeProbeTimeout is how long the object store may take to respond to a probe. If it takes
+// longer, the balancer does not reassign tiered partitions.
 const storeProbeTimeout = 3 * time.Second
 
-// wireBalancer hands the balancer to the controller, and returns the balancer's routes for kctl.
-// Call it after the read model is built and before the cluster runs.
+// wireBalancer passes the balancer to the controller, and returns the balancer's routes for kctl.
+// Call it after the cluster view is built and before the cluster runs.
 func (n *Node) wireBalancer(kctl *kctlapi.Handlers) []protocol.API {
 	b := balancer.New(balancer.Options{
 		Quorum: n.quorum, Cluster: n.cluster, Model: n.model, Logger: n.log, Failures: n.failures,

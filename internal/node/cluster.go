@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/internal/node/peerapi"
 )
 
-// isClustered reports whether this node has other brokers: its settings say so, or its data directory
-// records a cluster.
+// isClustered reports whether this node is part of a multi-broker cluster, according to its
+// settings or to the cluster record in its data directory.
 func (n *Node) isClustered() (bool, error) {
 	if n.o.Config.Cluster.Enabled {
 		return true, nil
@@ -58,7 +58,7 @@ func (n *Node) wasStandalone(r bootstrap.Membership) (bool, error) {
 // openMember opens the ports for other brokers and finds this broker's cluster and id.
 func (n *Node) openMember(ctx context.Context, parts *components) error {
 	n.enterPhase("looking for the cluster")
-	if err := n.openConsole(ctx, parts); err != nil { // /readyz reports what the start waits for
+	if err := n.openConsole(ctx, parts); err != nil { // /readyz reports what startup is waiting for
 		return err
 	}
 	m, err := clusterjoin.Open(ctx, clusterjoin.Options{

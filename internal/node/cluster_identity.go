@@ -66,7 +66,7 @@ func (n *Node) formCluster(ctx context.Context) error {
 	if err := n.removeAppliedCheckpoints(); err != nil {
 		return err
 	}
-	// The id is written last, so an interrupted start repeats the import and skips what exists.
+	// The id is written last, so an interrupted startup repeats the import and skips what exists.
 	founding := []metadata.Command{metadata.SetInitialLevels(), metadata.SetClusterID{ID: id}}
 	if err := cmp.Or(n.quorum.ProposeEach(ctx, founding)...); err != nil {
 		return fmt.Errorf("failed to form the cluster: %w", err)
@@ -75,9 +75,9 @@ func (n *Node) formCluster(ctx context.Context) error {
 	return nil
 }
 
-// rejectMultiBrokerImport stops a broker that has logs from forming a new cluster together with other
-// brokers. The fastest broker would decide which partitions exist, and the others would set their
-// logs aside as strays.
+// rejectMultiBrokerImport stops a broker that has logs from forming a new cluster together with
+// other brokers. The fastest broker would decide which partitions exist, and the others would
+// quarantine their logs as stray logs.
 func (n *Node) rejectMultiBrokerImport(r bootstrap.Membership) error {
 	if r.HasSeenLog || r.Promise == nil || len(r.Promise.Members) == 1 {
 		return nil

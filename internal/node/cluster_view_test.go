@@ -19,8 +19,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// viewFixture is a broker whose clock stands still, with a topic t of two partitions. Each has records that are 30, 20 and
-// 10 seconds old.
+// viewFixture is a broker with a frozen clock and a topic t of two partitions. Each has records
+// that are 30, 20 and 10 seconds old.
 type viewFixture struct {
 	*Node
 	t     *testing.T

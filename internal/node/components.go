@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// components runs the components of a node and stops them in reverse order. The first component that
-// ends by itself with an error stops the node.
+// components runs the components of a node and stops them in reverse order. The first component
+// that fails stops the node.
 type components struct {
 	fail context.CancelCauseFunc
 	list []*component
@@ -22,8 +22,8 @@ type component struct {
 	cleanup func() error // runs after the component has ended; may be nil
 }
 
-// start runs a component until the stages stop. The function last is called once the component has
-// ended.
+// start runs a component until it is stopped. cleanup, which may be nil, is called once the
+// component has ended.
 func (s *components) start(name string, run func(context.Context) error, cleanup func() error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	st := &component{name: name, cancel: cancel, done: make(chan struct{}), cleanup: cleanup}
@@ -47,7 +47,7 @@ func (s *components) onStop(name string, cleanup func() error) {
 // other errors.
 func (s *components) stop(cause error) error { return s.stopAfter(0, cause) }
 
-// stopAfter is stop, but the first n components go on.
+// stopAfter is like stop, but the first n components keep running.
 func (s *components) stopAfter(n int, cause error) error {
 	errs := []error{cause}
 	for i := len(s.list) - 1; i >= n; i-- {
@@ -72,7 +72,7 @@ func wrapWithName(name string, err error) error {
 	return fmt.Errorf("%s: %w", name, err)
 }
 
-// oneTimeSignal is a one-time signal.
+// oneTimeSignal is a channel that is closed at most once.
 type oneTimeSignal struct {
 	once sync.Once
 	c    chan struct{}

@@ -13,8 +13,9 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// watchSettings applies changes of dynamic broker settings. Partitions apply topic settings themselves.
-// It also wakes the restores, which then need no subscription of their own.
+// watchSettings applies changes of dynamic broker settings. Partitions apply topic settings
+// themselves. It also wakes the restore service, which therefore needs no metadata subscription of
+// its own.
 func (n *Node) watchSettings(ctx context.Context) error {
 	sub := n.quorum.Subscribe()
 	defer sub.Close()
@@ -47,7 +48,7 @@ func (n *Node) applySettings() {
 	n.applying.Lock()
 	defer n.applying.Unlock()
 	im := n.quorum.Image()
-	if b, err := n.authSettings(im); err == nil { // an error is met again, and reported, below
+	if b, err := n.authSettings(im); err == nil { // an error recurs below, where it is reported
 		n.authn.Apply(b)
 	}
 	b, conflicts := n.effectiveSettings(im)
@@ -76,8 +77,8 @@ func (n *Node) startupSettings() *config.Broker {
 
 // effectiveSettings overlays the static settings with the cluster-wide and per-broker dynamic ones.
 //
-// The broker that accepted a dynamic setting did not know this broker's file, so the two can
-// conflict. Such a setting is left out, and returned with its error.
+// The broker that accepted a dynamic setting did not know this broker's configuration file, so the
+// two can conflict. A conflicting setting is omitted, and returned with its error.
 func (n *Node) effectiveSettings(im *metadata.Image) (_ *config.Broker, conflicts map[string]error) {
 	dynamic := overlay(im.Configs(metadata.Resource{Type: metadata.ResourceBroker}),
 		im.Configs(metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(n.id))}))

@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// testTimeout is for machines that do nothing else than something else.
+// testTimeout is long, to allow for heavily loaded machines.
 const testTimeout = time.Minute
 
 // startNode runs a node in memory until the test ends. settings are name=value.
@@ -77,7 +77,7 @@ func set(t *testing.T, adm *kadm.Client, name, value string, brokers ...int32) {
 	}
 }
 
-// What the log directories do by themselves is as configured, each setting in its place.
+// Each setting for the background work of the log directories reaches the matching option.
 func TestLogDirSettingsAreApplied(t *testing.T) {
 	b, _, err := config.ParseBroker(map[string]string{
 		"log.cleaner.threads": "3", "log.cleaner.dedupe.buffer.size": "1000000", "log.cleaner.io.buffer.load.factor": "0.6",
@@ -105,7 +105,7 @@ func TestLogDirSettingsAreApplied(t *testing.T) {
 	}
 }
 
-// What was set at run time counts when the logs are opened at the next start.
+// Dynamic settings apply when the logs are opened after a restart.
 func TestDynamicSettingsApplyAfterRestart(t *testing.T) {
 	n := startNode(t, nil, "num.recovery.threads.per.data.dir=3")
 	if got := n.startupSettings().Storage.RecoveryThreads; got != 3 {
@@ -129,8 +129,8 @@ func TestConflictingDynamicSettingDoesNotBlockOthers(t *testing.T) {
 	}
 }
 
-// karst.disk.stall.ms: a directory whose disk does not come back from a write is given up, and told of as offline. The
-// setting is changed while the disk hangs.
+// A directory whose disk hangs in a write for longer than karst.disk.stall.ms is reported as
+// offline. The setting is changed while the disk hangs.
 func TestDiskStallLimitIsDynamic(t *testing.T) {
 	open := make(chan struct{})
 	defer close(open)
@@ -174,7 +174,8 @@ func TestDiskStallLimitIsDynamic(t *testing.T) {
 	})
 }
 
-// log.cleaner.threads and what else belongs to the cleaner: a broker that cleans nothing does from the moment it is told to.
+// A broker whose cleaner is disabled starts to compact as soon as log.cleaner.threads and the
+// related settings enable it.
 func TestLogCleanerSettingsAreDynamic(t *testing.T) {
 	n := startNode(t, nil, "log.cleaner.threads=0", "log.cleaner.backoff.ms=3600000", "log.segment.bytes=1048576")
 	adm := n.admin(t)
@@ -215,8 +216,8 @@ func TestLogCleanerSettingsAreDynamic(t *testing.T) {
 	})
 }
 
-// karst.cluster.advertise and karst.gossip.advertise: other brokers are told these addresses instead of those that were
-// bound, and reach the broker there.
+// Other brokers get the addresses of karst.cluster.advertise and karst.gossip.advertise instead of
+// the bound ones, and reach the broker there.
 func TestBrokersConnectThroughAdvertisedAddresses(t *testing.T) {
 	testkit.NeedsLoopbackHosts(t)
 	first := startNode(t, nil, "node.id=1", "karst.bootstrap=true", "karst.cluster.addr=0.0.0.0:0", "karst.gossip.addr=0.0.0.0:0",

@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// openHistory opens this broker's part of the history, and records its start and later its stop.
+// openHistory opens this broker's part of the event history. It records the broker's startup, and
+// later its shutdown.
 func (n *Node) openHistory(ctx context.Context, parts *components) error {
 	n.events = events.Open(events.Options{
 		FS: n.o.FS, Dir: n.o.Config.Data, Broker: n.ID(), Wall: n.expiry.Timestamp, Cutoff: n.expiry.Cutoff,
@@ -63,7 +64,8 @@ func (n *Node) recordStart() {
 	n.recordBrokerEvent(startEvent, severity, text)
 }
 
-// startEvent is a warning unless it is the first, or follows a clean stop.
+// startEvent names the event of a broker's startup. It is a warning, except for the first startup
+// and after a clean shutdown.
 const startEvent = "broker-started"
 
 // recentCrashes returns kctlmsg.Node.CrashesAgoMs.

@@ -11,11 +11,11 @@ import (
 	"github.com/karstlog/karst/storage"
 )
 
-// expiryServiceTimeout limits how long a starting broker keeps its clients waiting until it has heard
-// the others' clocks and defaults. Deletions wait for as long as that takes.
+// expiryServiceTimeout limits how long a starting broker delays serving clients while it waits for
+// the other brokers' clocks and defaults. Deletions wait for them without a time limit.
 const expiryServiceTimeout = 500 * time.Millisecond
 
-// openExpiryService builds the part that compares the brokers' clocks and defaults.
+// openExpiryService builds the service that compares the brokers' clocks and defaults.
 func (n *Node) openExpiryService(context.Context, *components) error {
 	n.expiry = expiryservice.Open(expiryservice.Options{
 		Self: metadata.Member{Broker: n.id, Incarnation: n.incarnation}, Static: n.o.Static,

@@ -16,10 +16,10 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// startFindings lets this broker make the examination of `kctl doctor`. The timer runs on the
-// controller, and on each broker that knows none, because somebody must tell of a lost quorum. The
-// registry gets the findings that need no login; httpAuthenticator.authorize adds the others. Call it
-// after startRelay.
+// startFindings lets this broker run the health checks of `kctl doctor`. The timer runs on the
+// controller, and on each broker that knows of no controller, because some broker must report a
+// lost quorum. The Prometheus registry gets the findings that are visible without authentication;
+// httpAuthenticator.authorize adds the others. Call it after startRelay.
 func (n *Node) startFindings(parts *components) {
 	o := findings.Options{
 		ExportsMetrics: func() bool { return n.phase.Load() == nil && n.quorum.IsLeader() },
@@ -55,8 +55,9 @@ func (n *Node) checksHealthOnTimer() bool {
 	return n.o.PeriodicHealthChecks || n.o.Config.Metrics.FindingsIntervalSet || n.o.Config.Notify.HasAddress()
 }
 
-// runHealthCheck sends the requests of `kctl doctor` through the console's relay. It does not send them as
-// the scraper, who often has no login, or may describe no topic.
+// runHealthCheck sends the requests of `kctl doctor` through the console's relay. It uses an
+// internal principal and not that of the scraper, which is often unauthenticated or not allowed to
+// describe any topic.
 func (n *Node) runHealthCheck(ctx context.Context) (findings.Result, error) {
 	who := protocol.Identity{Principal: broker.HealthCheckPrincipal, Host: netip.IPv6Loopback()}
 	connect := func(more ...kgo.Opt) (*kgo.Client, error) {

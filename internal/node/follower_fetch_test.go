@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// How followers fetch is what the settings say, each in its place.
+// Each follower fetch setting reaches the matching option.
 func TestFollowerFetchSettingsAreApplied(t *testing.T) {
 	b, _, err := config.ParseBroker(map[string]string{
 		"replica.fetch.wait.max.ms": "123", "replica.fetch.min.bytes": "7", "replica.fetch.max.bytes": "4321",

@@ -34,8 +34,8 @@ func (n *Node) APIAddrs() (rest, registry net.Addr) {
 	return n.api.addrs[restOption], n.api.addrs[registryOption]
 }
 
-// openAPIPorts opens the separate ports of the REST APIs. They answer 503 until the broker is
-// ready.
+// openAPIPorts opens the separate ports of the REST APIs. They return status 503 until the broker
+// is ready.
 func (n *Node) openAPIPorts(parts *components) error {
 	if n.api.addrs != nil {
 		return nil
@@ -88,7 +88,7 @@ func (n *Node) withAPIs(auth *httpAuthenticator, next http.Handler) http.Handler
 	c := n.o.Config
 	records := n.recordsHandler(newAPIGate(auth, c.HTTPAddr, restOption))
 	gate := newAPIGate(auth, c.HTTPAddr, registryOption)
-	gate.Forwarded = !c.Console // users who forward an unsecured port are told to turn the console off
+	gate.Forwarded = !c.Console // the manual has users who forward an unsecured port disable the console
 	registry := http.StripPrefix("/registry", n.registryHandler(gate))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -166,7 +166,7 @@ func httpIdentity(principal string, groups []string, host netip.Addr) protocol.I
 }
 
 // startRecordsAPI starts the REST API for records. Call it after startRelay, so that it stops first
-// and its last requests can still be answered.
+// and its last requests can still complete.
 func (n *Node) startRecordsAPI(parts *components) {
 	n.api.records = rest.New(rest.Options{
 		ID: n.id, Dial: n.relay.Dial, Image: n.set.Image, Layers: n.set.Layers, Decide: n.authorizer.Decide,

@@ -27,27 +27,30 @@ var (
 	errNoPasswords = errors.New("password authentication is disabled (karst.http.passwords)")
 )
 
-// httpAuthenticator implements console.Authenticator for a node. It accepts the credentials that the listeners
-// accept. Every kind of login ends in finishAuth, so each one reaches the audit log.
+// httpAuthenticator implements console.Authenticator for a node. It accepts the same credentials as the
+// listeners. Every kind of authentication ends in finishAuth, so each attempt reaches the audit
+// log.
 type httpAuthenticator struct {
 	n *Node
 	// ownPort is false when another program mounts the handler in its own server. That server has
-	// then verified the client certificates, against authorities that the node does not know.
+	// then verified the client certificates, against CAs that the node does not know.
 	ownPort bool
 }
 
-// authAttempt is an HTTP login whose credentials have been checked.
+// authAttempt is an HTTP authentication attempt whose credentials have been checked.
 type authAttempt struct {
-	sasl.Identity // only the principal is set, unless the login used a token
+	sasl.Identity // only the principal is set, unless a token was used
 
 	mechanism string
-	session   bool                      // the login starts a session; otherwise every request logs in again
-	recheck   func(*http.Request) error // checks a session's credentials again; nil: they stay valid
-	// inFlightCheck returns the check of the credentials while a request is in progress; nil: none.
+	session   bool                      // it starts a session; otherwise every request authenticates
+	recheck   func(*http.Request) error // rechecks a session's credentials; nil: they stay valid
+	// inFlightCheck returns the check that ends a running request when its credentials become
+	// invalid. It may be nil.
 	inFlightCheck func(*http.Request) protocol.RevocationCheck
 }
 
-// AuthenticateRequest is part of console.Authenticator. A header takes precedence over a certificate.
+// AuthenticateRequest authenticates a request by its own credentials. The Authorization header takes precedence
+// over a client certificate.
 func (h *httpAuthenticator) AuthenticateRequest(r *http.Request) (console.AuthInfo, error) {
 	if user, password, ok := r.BasicAuth(); ok {
 		return h.authByPassword(r, user, password, false)
@@ -61,27 +64,27 @@ func (h *httpAuthenticator) AuthenticateRequest(r *http.Request) (console.AuthIn
 	return console.AuthInfo{}, console.ErrNoCredentials
 }
 
-// AuthenticatePassword is part of console.Authenticator.
+// AuthenticatePassword authenticates a user of the console's login form.
 func (h *httpAuthenticator) AuthenticatePassword(r *http.Request, user, password string) (console.AuthInfo, error) {
-	return h.authByPassword(r, strings.Clone(user), strings.Clone(password), true) // a session must not hold the form
+	return h.authByPassword(r, strings.Clone(user), strings.Clone(password), true) // a session must not retain the form
 }
 
-// AcceptsPasswords is part of console.Authenticator.
+// AcceptsPasswords reports whether the HTTP ports accept password authentication.
 func (h *httpAuthenticator) AcceptsPasswords() bool { return !h.n.o.Config.NoHTTPPasswords }
 
-// StartSignOn is part of console.Authenticator.
+// StartSignOn begins single sign-on, and returns the URL of the identity provider's login page.
 func (h *httpAuthenticator) StartSignOn(r *http.Request, a sso.Attempt) (string, error) {
 	return h.n.authn.StartSignOn(r.Context(), a)
 }
 
-// FinishSignOn is part of console.Authenticator.
+// FinishSignOn completes single sign-on with the identity provider's authorization code.
 func (h *httpAuthenticator) FinishSignOn(r *http.Request, a sso.Attempt, code string) (console.AuthInfo, error) {
 	who, err := h.n.authn.FinishSignOn(r.Context(), a, code)
 	return h.finishAuth(r, authAttempt{Identity: who, mechanism: "OIDC", session: true}, err)
 }
 
-// authByPassword logs a user in by password. It keeps the password and checks it at every request,
-// so that a changed password or a deleted user ends the session.
+// authByPassword authenticates a user by password. It keeps the password and checks it at every
+// request, so that changing the password or deleting the user ends the session.
 func (h *httpAuthenticator) authByPassword(r *http.Request, user, password string, session bool) (console.AuthInfo, error) {
 	a := authAttempt{Principal: "User:" + user, mechanism: "PLAIN", session: session}
 	if !h.AcceptsPasswords() {
@@ -93,8 +96,8 @@ func (h *httpAuthenticator) authByPassword(r *http.Request, user, password strin
 		}
 		return nil
 	}
-	// The watch begins before the check, which may wait while the user is deleted. A session checks
-	// its password again for each request.
+	// The watch begins before the check, because the user may be deleted while the check waits. A
+	// session checks its password again for each request.
 	changed := h.n.authn.WatchPassword(user)
 	a.inFlightCheck = func(*http.Request) protocol.RevocationCheck {
 		if session {
@@ -127,8 +130,8 @@ func (h *httpAuthenticator) authByCertificate(r *http.Request) (console.AuthInfo
 	return result, err
 }
 
-// finishAuth completes a login attempt: it checks for a revocation, writes the audit log, and
-// delays a failure.
+// finishAuth completes an authentication attempt: it checks for a revocation, writes the audit log,
+// and delays a failure.
 func (h *httpAuthenticator) finishAuth(r *http.Request, a authAttempt, failure error) (console.AuthInfo, error) {
 	var ended func() error
 	if failure == nil {
@@ -151,7 +154,7 @@ func (h *httpAuthenticator) finishAuth(r *http.Request, a authAttempt, failure e
 	}
 	if a.session {
 		h.n.audit.Log(event)
-	} else { // a metrics scraper logs in with every request
+	} else { // a metrics scraper authenticates with every request
 		h.n.audit.LogRecurring(event)
 	}
 	return console.AuthInfo{
@@ -161,7 +164,8 @@ func (h *httpAuthenticator) finishAuth(r *http.Request, a authAttempt, failure e
 	}, nil
 }
 
-// watch returns the Watch of a login. login is its line of the audit log.
+// watch returns the function that ends a running request when its credentials become invalid.
+// authEvent is the audit event of the authentication.
 func (h *httpAuthenticator) watch(a authAttempt, revoked protocol.RevocationCheck, authEvent audit.Event) console.WatchFunc {
 	return func(r *http.Request, end func(error)) (stop func(error)) {
 		outdated := func() error { return nil }

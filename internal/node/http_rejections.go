@@ -12,27 +12,29 @@ import (
 	"github.com/karstlog/karst/protocol/errorstats"
 )
 
-// These functions count what the HTTP ports refuse before a login.
+// These functions count the connections and requests that the HTTP ports reject before
+// authentication.
 
-// countEviction counts a connection that was closed to make room for other logins.
+// countEviction counts an unauthenticated connection that was closed to make room for newer ones.
 func (n *Node) countEviction(port string, host netip.Addr) {
 	n.errorStats.AddRejectedConn(errorstats.Caller{Host: host}, errorstats.PreauthEvicted,
 		"listener "+port+": too many unauthenticated connections")
 }
 
-// countGateRejection counts a request that console.Gate refuses.
+// countGateRejection counts a request that console.Gate rejects.
 func (n *Node) countGateRejection(r *http.Request, status int, reason string) {
 	switch {
-	case r.URL.Path == "/" || r.URL.Path == "": // a port check
-	case status == http.StatusServiceUnavailable: // the broker is starting, and says so itself
-	case status == http.StatusUnauthorized && r.Header.Get("Authorization") != "": // finishAuth has the cause
+	case r.URL.Path == "/" || r.URL.Path == "": // a port probe
+	case status == http.StatusServiceUnavailable: // the broker is starting, which it reports elsewhere
+	case status == http.StatusUnauthorized && r.Header.Get("Authorization") != "": // finishAuth counts it, with the cause
 	default:
 		n.errorStats.AddRejectedConn(errorstats.Caller{Host: remoteHost(r)}, errorstats.HTTPError(status), reason)
 	}
 }
 
-// limitUnauthenticated is lobby.Guard, and also counts the TLS handshakes that are refused. It leaves out the
-// peers that speak no TLS, and those that leave, as port checks and distrustful browsers do.
+// limitUnauthenticated applies the limit on unauthenticated connections to an HTTP server, and
+// counts rejected TLS handshakes. It does not count peers that do not speak TLS or that disconnect,
+// as port probes do, and browsers that do not trust the certificate.
 func (n *Node) limitUnauthenticated(server *http.Server, tcp net.Listener, hasTLS bool) net.Listener {
 	guarded := n.preauth.ConfigureHTTP(server, tcp, hasTLS)
 	if !hasTLS {
@@ -45,7 +47,7 @@ func (n *Node) limitUnauthenticated(server *http.Server, tcp net.Listener, hasTL
 		if !ok || state != http.StateClosed {
 			return
 		}
-		err := secure.Handshake() // repeats the outcome
+		err := secure.Handshake() // returns the earlier result
 		if err == nil || errors.Is(err, io.EOF) || errors.As(err, new(*net.OpError)) ||
 			errors.As(err, new(tls.RecordHeaderError)) {
 			return
@@ -64,8 +66,8 @@ func (n *Node) countTLSOnPlain(nc net.Conn) {
 	n.errorStats.AddRejectedConn(callerAt(nc), errorstats.AuthFailed, "HTTPS: TLS is not enabled on this port")
 }
 
-// plainListener reports the peers that begin a TLS handshake on a port without TLS. net/http turns
-// them away without calling any hook.
+// plainListener reports the peers that begin a TLS handshake on a port without TLS. net/http
+// rejects them without calling any hook.
 type plainListener struct {
 	net.Listener
 	onHandshake func(net.Conn)
@@ -84,7 +86,7 @@ type plainConn struct {
 	onHandshake func(net.Conn) // nil after the first bytes
 }
 
-// NetConn lets the lobby find its connection.
+// NetConn returns the wrapped connection, so that the pre-authentication limiter can find it.
 func (c *plainConn) NetConn() net.Conn { return c.Conn }
 
 func (c *plainConn) Read(b []byte) (int, error) {

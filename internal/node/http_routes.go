@@ -32,7 +32,8 @@ func (n *Node) revokedAt(principal string) int64 {
 	return metadata.AuthStateOf(n.quorum.Image()).RevokedAt(principal)
 }
 
-// portHandler serves the HTTP port: what Handler serves, the APIs, and the web console if it is on.
+// portHandler serves the HTTP port: the routes of Handler, the REST APIs, and the web console if it
+// is enabled.
 func (n *Node) portHandler() http.Handler {
 	c, auth := n.o.Config, &httpAuthenticator{n: n, ownPort: true}
 	next := n.monitoringHandler(auth)
@@ -77,11 +78,11 @@ func (n *Node) monitoringHandler(auth *httpAuthenticator) http.Handler {
 	return console.Handler(o)
 }
 
-// authorize admits a request that logs in and has the given permission on the cluster.
+// authorize accepts a request that is authenticated and has the given permission on the cluster.
 //
-// The metrics then leave out the topics and groups that a Deny hides from the user. Names that are
-// merely not allowed stay, as in Kafka's ListGroups and DescribeLogDirs, because scrapers have only
-// this one permission.
+// The metrics then omit the topics and groups that a Deny ACL hides from the user. Names that
+// merely have no Allow ACL stay, as in Kafka's ListGroups and DescribeLogDirs, because scrapers
+// have only this one permission.
 func (h *httpAuthenticator) authorize(r *http.Request, op acl.Operation) (*http.Request, console.AuthInfo, int) {
 	n := h.n
 	select {

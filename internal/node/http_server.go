@@ -61,7 +61,8 @@ func (n *Node) notReadyReasons() []string {
 	}
 	var reasons []string
 	for _, p := range n.dirs.Problems() {
-		// With a full disk it serves readers and deletions, and a rolling restart may bring the cure.
+		// A broker with a full disk stays ready: it still serves consumers and deletions, and the
+		// fix may need a rolling restart.
 		if p.Kind != storage.DirFull {
 			reasons = append(reasons, fmt.Sprintf("log directory %s is %s", p.Path, p.Kind))
 		}

@@ -13,7 +13,7 @@ func (n *Node) openHTTPS() (err error) {
 	return err
 }
 
-// withTLS adds TLS to the HTTP port, or warns if logins would cross the network without it.
+// withTLS adds TLS to the HTTP port, or warns if passwords would cross the network unencrypted.
 func (n *Node) withTLS(l net.Listener) net.Listener {
 	if c := n.o.Config; n.httpRequiresAuth() && !c.HTTPS() && !n.loopbackHTTP() && (c.Console || !c.PublicMetrics) {
 		n.log.Warn("passwords are sent unencrypted to the HTTP port; set karst.http.addr=https://"+c.HTTPAddr,
@@ -25,7 +25,7 @@ func (n *Node) withTLS(l net.Listener) net.Listener {
 	return n.https.Listen(l)
 }
 
-// httpRequiresAuth reports whether security is on.
+// httpRequiresAuth reports whether authentication or authorization is enabled.
 func (n *Node) httpRequiresAuth() bool {
 	return n.o.Config.Authenticates() || n.o.Config.Authorization.Enabled
 }

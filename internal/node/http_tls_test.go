@@ -86,7 +86,7 @@ func TestHTTPSRespondsWhileBrokerWaitsForCluster(t *testing.T) {
 	}
 	n, parts := New(Options{Config: b}), &components{fail: func(error) {}}
 	n.preauth = preauth.New(preauth.Options{})
-	n.certs = certs.NewWatcher(n.log, nil) // openMember has no other part either
+	n.certs = certs.NewWatcher(n.log, nil) // openMember needs no other component
 	if err := cmp.Or(n.openHTTPS(), n.openConsole(t.Context(), parts)); err != nil {
 		t.Fatal(err)
 	}

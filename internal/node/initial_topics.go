@@ -15,13 +15,15 @@ import (
 )
 
 const (
-	// initialTopicsTimeout is how long the start waits for the other brokers of a new cluster to register.
+	// initialTopicsTimeout is how long startup waits for the other brokers of a new cluster to
+	// register.
 	initialTopicsTimeout = 3 * time.Second
 	initialTopicsRetry   = time.Second
 )
 
-// createInitialTopics creates the topics of karst.create.topics before clients are served, who might auto-create them with
-// other settings. A topic that cannot be created yet, such as one that needs more brokers, is retried in the background.
+// createInitialTopics creates the topics of karst.create.topics before serving clients, which might
+// auto-create them with other settings. A topic that cannot be created yet, such as one that needs
+// more brokers, is retried in the background.
 func (n *Node) createInitialTopics(ctx context.Context, parts *components) error {
 	pending := slices.Clone(n.o.Config.InitialTopics)
 	if len(pending) == 0 {

@@ -24,7 +24,8 @@ import (
 	"github.com/karstlog/karst/storage"
 )
 
-// A stopping broker checks this many times, with this pause, for a leader of the metadata log. An election takes less time.
+// A stopping broker checks this many times, at this interval, whether the metadata log has a
+// leader. An election takes less time.
 const (
 	leaderlessChecks        = 10
 	leaderlessCheckInterval = 100 * time.Millisecond
@@ -85,9 +86,9 @@ func (n *Node) logCompleteness() metadata.LogCompleteness {
 	return completenessOf(s)
 }
 
-// completenessOf returns the evidence that the recovered logs are complete. The page cache survives a kill
-// but not a power failure. If any log is in doubt, the broker leaves all ISRs and rejoins them
-// after catching up.
+// completenessOf returns the evidence that the recovered logs are complete. The page cache survives
+// a killed process but not a power loss. If data loss is suspected in any log, the broker leaves
+// all ISRs and rejoins them after catching up.
 func completenessOf(s storage.RunHistory) metadata.LogCompleteness {
 	switch {
 	case len(s.SuspectedLosses) > 0:
@@ -99,7 +100,7 @@ func completenessOf(s storage.RunHistory) metadata.LogCompleteness {
 }
 
 // cannotWrite reports whether a log directory is full or stalled. An offline directory does not
-// count, because its replicas leave their ISRs by themselves.
+// count, because its replicas leave their ISRs anyway.
 func (n *Node) cannotWrite() bool {
 	return slices.ContainsFunc(n.dirs.Problems(), func(p storage.DirProblem) bool { return p.Kind != storage.DirOffline })
 }
@@ -147,7 +148,7 @@ func (n *Node) replicaOptions() replica.Options {
 	return o
 }
 
-// serveBrokers serves the other brokers of the cluster, and lets new ones in.
+// serveBrokers serves the requests of the other brokers, and admits new ones to the cluster.
 func (n *Node) serveBrokers(parts *components) error {
 	peers := peerapi.NewServer(n.set, n.groups, n.txns)
 	parts.start("inter-broker requests", peers.Run, nil)
@@ -182,8 +183,9 @@ func (n *Node) serveBrokers(parts *components) error {
 	return n.member.Serve(n.cluster)
 }
 
-// transferLeaderships hands over this broker's leaderships while it still serves clients. It gives
-// up if the metadata log has no leader, as when the other brokers stopped first.
+// transferLeaderships transfers this broker's leaderships to other brokers while it still serves
+// clients. It stops trying if the metadata log has no leader, as when the other brokers stopped
+// first.
 func (n *Node) transferLeaderships() {
 	if n.member == nil {
 		return
@@ -206,7 +208,7 @@ func (n *Node) transferLeaderships() {
 	watch.Wait()
 }
 
-// deregister tells the other brokers that this broker has closed its partitions, so that none of
+// deregister notifies the other brokers that this broker has closed its partitions, so that none of
 // them waits for it.
 func (n *Node) deregister() error {
 	n.cluster.Deregister(context.Background())

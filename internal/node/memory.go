@@ -48,9 +48,9 @@ func newBudget(c *config.Broker, registry prometheus.Registerer) *memory.Budget 
 	return b
 }
 
-// The memory limit bounds requests, buffers and what is idle. Groups, live producers and partitions
-// take what they need. Once they fill the limit, Go collects garbage all the time and a container is
-// close to being killed.
+// The memory limit bounds requests, buffers and the state of idle clients. Groups, active producers
+// and partitions are not bounded. Once they reach the limit, the garbage collector runs
+// continuously and a container is close to being killed, so the broker reports that state.
 
 const (
 	memoryInterval = 2 * time.Second
@@ -62,7 +62,7 @@ const (
 	ownerChecks = 30
 )
 
-// watchMemory reports a live heap that stays above the limit of Go's runtime, if that has one.
+// watchMemory reports a live heap that stays above the Go runtime's memory limit, if one is set.
 func (n *Node) watchMemory(ctx context.Context) error {
 	collectorLimit := memory.RuntimeLimit()
 	if collectorLimit == 0 {

@@ -19,18 +19,19 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// A start compares the metadata with what the broker's disks remember of it. If the metadata is
-// older and nobody has recovered it, the broker stops. If it was recovered since the broker last
-// ran, the broker keeps every log that the metadata may have forgotten.
+// At startup, the broker checks for a metadata rollback: it compares the metadata with the
+// applied-index checkpoints and the leader epochs on its own disks. If the metadata is older and no
+// operator has recovered the cluster, the broker stops. If the cluster was recovered since the
+// broker last ran, the broker keeps every log that the recovered metadata may no longer list.
 
-// recoveredFile in raft/ carries the report of a recovery to the next start, because the offline
-// command does not know the log directories, in which losses are stored.
+// recoveredFile in raft/ passes the report of a recovery to the next startup. Loss reports are
+// stored in the log directories, which the offline command does not know.
 const recoveredFile = "recovered"
 
-// rollbackState is what the disks remember of the metadata.
+// rollbackState is the state of metadata rollback detection.
 type rollbackState struct {
-	last       appliedindex.Checkpoint  // zero if nothing is known
-	ahead      metadata.LeaderEpoch     // appliedindex.Checkpoint.Ahead of this start
+	last       appliedindex.Checkpoint  // the last run's checkpoint; zero if unknown
+	ahead      metadata.LeaderEpoch     // appliedindex.Checkpoint.Ahead of this run
 	changed    map[string]chan struct{} // wakes the appliedindex.Writer of each directory
 	rejectedBy chan metadata.BrokerID   // see quorum.Options.OnRollback
 }
@@ -61,7 +62,8 @@ func (n *Node) watchApplied(o *quorum.Options) {
 	}
 }
 
-// removeAppliedCheckpoints removes the notes of another metadata log, when a new one takes the directories over.
+// removeAppliedCheckpoints removes the checkpoints of a previous metadata log, when a new one takes
+// over the directories.
 func (n *Node) removeAppliedCheckpoints() (err error) {
 	if n.rollback.last == (appliedindex.Checkpoint{}) {
 		return nil
@@ -78,7 +80,8 @@ func (n *Node) mayBeRecoveredSince() bool {
 	return n.quorum.Generation() > max(1, n.rollback.last.Generation)
 }
 
-// checkMetadataRollback is called with current metadata, before a log directory is opened.
+// checkMetadataRollback returns an error if the metadata is older than what this broker has already
+// applied. Call it with up-to-date metadata, before any log directory is opened.
 func (n *Node) checkMetadataRollback() error {
 	if n.rollback.last.RollbackDetected && !n.mayBeRecoveredSince() {
 		return errUnknownEpoch("a partition log")
@@ -90,8 +93,9 @@ func errUnknownEpoch(log string) error {
 	return &quorum.RollbackError{Evidence: log + " on this broker has a leader epoch that the cluster metadata never assigned"}
 }
 
-// recoverLogs opens the logs, and refuses those whose leader epochs prove that the metadata has gone
-// back. Logs with which the broker has run before, or of which it has no note, only go offline.
+// recoverLogs opens the logs, and fails if their leader epochs show that the metadata was rolled
+// back. If the broker has already run with such logs, or has no checkpoint for them, they only go
+// offline.
 func (n *Node) recoverLogs(ctx context.Context) error {
 	im, last := n.quorum.Image(), n.rollback.last
 	if last.Generation > 0 && n.mayBeRecoveredSince() {
@@ -119,7 +123,8 @@ func (n *Node) recoverLogs(ctx context.Context) error {
 		last.Store(n.o.FS, n.o.Config.Data))
 }
 
-// isAheadOf reports whether a log has leader epochs above the given one that cannot be damage.
+// isAheadOf reports whether a log has leader epochs above the given one that corruption cannot
+// explain.
 func isAheadOf(log *commitlog.Log, epoch int32) bool {
 	if log.LastEpoch() <= epoch {
 		return false
@@ -128,8 +133,9 @@ func isAheadOf(log *commitlog.Log, epoch int32) bool {
 	return ok && ahead.Corruption == nil
 }
 
-// recreatedPartitions lists the logs from before a recovery whose partitions were added to their topics
-// after it. Such a partition has the same name, topic id and leader epochs as a forgotten one.
+// recreatedPartitions lists the logs from before a recovery whose partitions were added to their
+// topics again after it. Such a partition has the same name, topic id and leader epochs as one that
+// was lost in the metadata rollback.
 func (n *Node) recreatedPartitions(im *metadata.Image) (logs []files.TopicPartition) {
 	for _, f := range n.dirs.FoundLogs() {
 		t, ok := im.TopicByID(f.TopicID)
@@ -141,8 +147,9 @@ func (n *Node) recreatedPartitions(im *metadata.Image) (logs []files.TopicPartit
 	return logs
 }
 
-// finishRollbackCheck ends the comparison, once the unknown logs are set aside. Only then do the notes
-// move on, so that a start which is interrupted is repeated.
+// finishRollbackCheck ends the startup check for a metadata rollback, once the unknown logs have
+// been quarantined. Only then do the applied-index checkpoints advance, so that an interrupted
+// startup repeats the check.
 func (n *Node) finishRollbackCheck(parts *components) {
 	if n.o.InMemory {
 		return
@@ -171,8 +178,8 @@ func (n *Node) finishRollbackCheck(parts *components) {
 	}
 }
 
-// finishRecovery keeps all stray logs. The recovered broker tells the one loss, which takes the
-// place of those that any broker has told before.
+// finishRecovery protects all stray logs from expiry. The broker on which the recovery ran stores a
+// single loss report for the metadata, which replaces those that any broker stored earlier.
 func (n *Node) finishRecovery() (err error) {
 	for _, s := range n.dirs.Strays() {
 		if !s.HasKeepFile {
@@ -208,8 +215,9 @@ func recoveryReport(r quorum.Recovery) []byte {
 		r.Generation, r.Server.Broker, changed)
 }
 
-// reportRollbacks reports a broker that has stopped because this controller lacks its metadata. To the
-// other brokers it would merely be down.
+// reportRollbacks stores a loss report when another broker has stopped because this controller is
+// missing metadata that the other broker had applied. Without the report, that broker would merely
+// appear to be down.
 func (n *Node) reportRollbacks(ctx context.Context) error {
 	for {
 		select {
@@ -222,7 +230,7 @@ func (n *Node) reportRollbacks(ctx context.Context) error {
 			if err := n.dirs.ReportNamedLoss(metadata.QuorumTopic, why); err != nil {
 				n.log.Warn("cannot save the report of possible data loss, so `kctl doctor` may not show it", "err", err)
 			}
-			timeutil.Sleep(ctx.Done(), time.Minute) // that broker may be restarted again and again
+			timeutil.Sleep(ctx.Done(), time.Minute) // that broker may be in a restart loop
 		}
 	}
 }

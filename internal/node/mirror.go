@@ -72,8 +72,8 @@ func (m mirrors) start(parts *components) {
 	parts.start("mirrors", m.Run, nil)
 }
 
-// newMetadataSync builds the service that copies a mirror's offsets, ACLs and quotas. The groups
-// must exist first.
+// newMetadataSync builds the service that syncs a mirror's group offsets, ACLs and quotas from its
+// source. The groups must exist first.
 func (n *Node) newMetadataSync() *metasync.Service {
 	c := n.o.Config
 	o := metasync.Options{

@@ -1,4 +1,14 @@
-// Package node builds a broker from its parts, runs them and stops them in reverse order.
+// Package node assembles a broker from its components and manages their lifecycle.
+//
+// Node.Run starts the components in dependency order. It locks the data directory, finds or forms
+// the cluster, catches up with the metadata log, opens the log directories, sets up authorization
+// and authentication, binds the listeners, recovers the partitions and registers the broker. Only
+// then does it serve clients. At shutdown it transfers its leaderships, and stops the components in
+// reverse order.
+//
+// Most files wire up one subsystem. The package itself implements the startup check for a metadata
+// rollback, the authentication of HTTP requests, and the offline operations RecoverQuorum,
+// ResetCluster and CancelBootstrap.
 package node
 
 import (
@@ -58,7 +68,7 @@ type Options struct {
 	Static map[string]string // the settings behind Config, for DescribeConfigs
 	Logger *slog.Logger      // nil discards
 	Level  *slog.LevelVar    // Logger's level, which clients may change; nil: fixed
-	// InMemory keeps everything in memory: for tests. Nothing is left when the node stops.
+	// InMemory keeps all data in memory, for tests. Nothing remains when the node stops.
 	InMemory bool
 	// FS replaces the file system. If it is nil, the node uses the real file system, or an
 	// in-memory one if Memory is set.
@@ -66,14 +76,16 @@ type Options struct {
 	Net     vnet.Net         // nil: the real network
 	Wall    func() time.Time // nil: time.Now; record timestamps and retention follow it
 	Version string           // of this build, for metrics
-	// Fatal is called when the node must not go on and may be stuck in I/O. If it is nil, Run
+	// Fatal is called when the node must not continue and may be stuck in I/O. If it is nil, Run
 	// returns the error.
 	Fatal func(error)
-	// PeriodicHealthChecks has the cluster examined on a timer, although no setting asks for that.
+	// PeriodicHealthChecks runs the cluster's health checks on a timer, even if no setting requires
+	// that.
 	PeriodicHealthChecks bool
 	// PoisonBuffers overwrites released request buffers, so that tests detect a use after release.
 	PoisonBuffers bool
-	// WrapAPI replaces each handler of clients' requests, so that tests can make it fail. It may be nil.
+	// WrapAPI wraps the handler of each client API, so that tests can inject failures. It may be
+	// nil.
 	WrapAPI func(protocol.API) protocol.API
 }
 
@@ -91,7 +103,7 @@ type Node struct {
 	clusterID uuid.UUID
 	// incarnation identifies this run of the process.
 	incarnation     uuid.UUID
-	member          *clusterjoin.Member // nil: this broker is alone
+	member          *clusterjoin.Member // nil for a standalone broker
 	peers           peerapi.Client
 	rollback        rollbackState
 	quorum          *quorum.Quorum
@@ -114,8 +126,8 @@ type Node struct {
 	quotas          *broker.Quotas
 	handlers        *broker.Broker
 	model           *clusterview.Service
-	events          *events.Log        // this broker's part of the history
-	history         *events.Reader     // all parts
+	events          *events.Log        // this broker's part of the event history
+	history         *events.Reader     // merges the parts of all brokers
 	authorizer      *broker.Authorizer // nil: no authorizer and no audit log
 	audit           *audit.Logger      // nil: no audit log
 	certs           *certs.Watcher
@@ -132,7 +144,7 @@ type Node struct {
 	phase           atomic.Pointer[string] // why the node is not ready; nil once it is ready
 }
 
-// New makes a node. It opens and starts nothing.
+// New returns a node. It opens and starts nothing.
 func New(o Options) *Node {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -187,22 +199,23 @@ func (n *Node) GossipAddr() string {
 // ID returns this broker's node id.
 func (n *Node) ID() int32 { return int32(n.id) }
 
-// ClusterID is the cluster's id in text.
+// ClusterID returns the cluster id as text.
 func (n *Node) ClusterID() string { return n.clusterID.String() }
 
-// PartitionCount is how many partitions the cluster has.
+// PartitionCount returns the number of partitions in the cluster.
 func (n *Node) PartitionCount() int { return n.set.Image().PartitionCount() }
 
-// SinceStart is how long the start took, from Run to Ready.
+// SinceStart returns the time since Run was called. When Ready has just been closed, that is the
+// startup time.
 func (n *Node) SinceStart() time.Duration { return time.Since(n.started) }
 
-// Gatherer has the node's metrics.
+// Gatherer returns the node's metrics.
 func (n *Node) Gatherer() prometheus.Gatherer { return n.registry }
 
 func (n *Node) enterPhase(phase string) { n.phase.Store(&phase) }
 
-// Run builds the parts in order, serves until ctx ends, and stops them in reverse. It returns nil after a clean shutdown,
-// and otherwise the error that stopped the node.
+// Run starts the components in order, serves until ctx ends, and stops them in reverse order. It
+// returns nil after a clean shutdown, and otherwise the error that stopped the node.
 func (n *Node) Run(ctx context.Context) (err error) {
 	if runtime.GOOS == "windows" {
 		return errors.New("the broker does not run on Windows; run it in WSL or in a container (all other kctl " +
@@ -291,7 +304,8 @@ func (n *Node) openQuorum() error {
 	o.OnTopics, o.OnChange = n.removedReplicas.Observe, n.deletions.Observe
 	if !n.o.InMemory {
 		o.Dir = n.raftDir()
-		// The directory exists only by the first write.
+		// The disk's I/O queue is looked up at the first write, because the directory may not exist
+		// before.
 		queue := sync.OnceValue(func() *iosched.Queue { return n.devices.QueueFor(n.o.FS, n.raftDir()) })
 		o.Writing = func() func() { return queue().BeginClientIO() }
 	}
@@ -308,7 +322,8 @@ func (n *Node) openQuorum() error {
 	return nil
 }
 
-// listen binds the listeners, so that the addresses are known; nobody is served yet.
+// listen builds the request handlers and binds the listeners, so that their addresses are known. No
+// client is served yet.
 func (n *Node) listen(_ context.Context, parts *components) error {
 	c := n.o.Config
 	var err error
@@ -375,7 +390,7 @@ func (n *Node) listen(_ context.Context, parts *components) error {
 	if n.server, err = protocol.NewServer(o); err != nil {
 		return err
 	}
-	if !n.httpRequiresAuth() { // otherwise httpAuthenticator.authorize adds them for authenticated scrapers
+	if !n.httpRequiresAuth() { // otherwise httpAuthenticator.authorize adds them
 		n.registry.MustRegister(n.server.UserMetrics())
 	}
 	n.server.SetConnectionLimits(connectionLimits(c.Network))

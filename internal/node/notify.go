@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// openNotify builds the part that follows findings over time. startFindings runs it.
+// openNotify builds the service that turns findings into alerts. startFindings runs it.
 func (n *Node) openNotify(parts *components) {
 	c, pool := n.o.Config, n.newPool()
 	n.notify = notify.New(notify.Options{

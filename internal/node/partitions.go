@@ -81,7 +81,8 @@ func dirsLimits(c config.Storage) storage.DirsLimits {
 	}
 }
 
-// replayRate resolves karst.replay.bytes.per.second, of which -1 means 128 MiB for each core.
+// replayRate resolves karst.replay.bytes.per.second, where -1 means 128 MiB per second for each
+// core.
 func replayRate(c config.Storage) int64 {
 	if c.ReplayBytesPerSecond < 0 {
 		return int64(runtime.GOMAXPROCS(0)) * 128 << 20
@@ -89,8 +90,8 @@ func replayRate(c config.Storage) int64 {
 	return c.ReplayBytesPerSecond
 }
 
-// cleanerOptions gives compaction's tables at most an eighth of the memory limit. With less memory
-// it only takes more passes.
+// cleanerOptions limits the log cleaner's deduplication buffers to an eighth of the memory limit.
+// With less memory, compaction only takes more passes.
 func cleanerOptions(c config.Cleaner, limit int64) storage.CleanerOptions {
 	o := storage.CleanerOptions{
 		Threads: c.Threads, DedupeBytes: c.DedupeBytes, LoadFactor: c.LoadFactor, BytesPerSecond: c.BytesPerSecond, Backoff: c.Backoff,
@@ -156,7 +157,7 @@ func (n *Node) recoverAndRegister(ctx context.Context, parts *components) error 
 	n.applySettings()
 	parts.start("settings", n.watchSettings, nil)
 	parts.start("transactions", n.txns.Run, nil)
-	// The image is up to date, so a partition that it lacks was deleted.
+	// The image is up to date, so a partition that is missing from it was deleted.
 	if err := n.set.QuarantineStrays(); err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ func RecoverQuorum(data string, dry bool) (quorum.Recovery, error) {
 	if err != nil || dry {
 		return plan, err
 	}
-	// The report comes first, so that a crash leaves no recovery untold.
+	// The report is written first, so that no recovery goes unreported after a crash.
 	if err := vfs.WriteAtomic(vfs.OS(), filepath.Join(dir, recoveredFile), recoveryReport(plan)); err != nil {
 		return plan, err
 	}
@@ -40,8 +40,8 @@ func RecoverQuorum(data string, dry bool) (quorum.Recovery, error) {
 	return quorum.Recover(dir, o)
 }
 
-// CancelBootstrap withdraws this broker's agreement to form a cluster whose proposer has lost its data. It returns that
-// cluster's id. The broker must not run.
+// CancelBootstrap withdraws this broker's promise to form a cluster whose initiator has lost its
+// data. It returns that cluster's id. The broker must be stopped.
 func CancelBootstrap(data string, dry bool) (string, error) {
 	lock, err := lockOffline(data, dry)
 	if err != nil {
@@ -65,8 +65,8 @@ func CancelBootstrap(data string, dry bool) (string, error) {
 	return cluster, bootstrap.Save(vfs.OS(), data, r)
 }
 
-// lockOffline keeps brokers out of a data directory. A dry run makes no lock file: where there is
-// none, no broker runs.
+// lockOffline locks a data directory, so that no broker can start on it. A dry run does not create
+// the lock file: without that file, no broker is running.
 func lockOffline(data string, dry bool) (unlock func(), err error) {
 	if _, err := vfs.OS().Stat(data); err != nil {
 		return nil, err

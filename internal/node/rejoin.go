@@ -12,8 +12,9 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// rejoin gives a member whose metadata is stale a new Raft server, and leaves its partitions as
-// they are. Package member explains the steps. The parts from firstPart on are the old server's.
+// rejoin gives a member whose metadata log is stale a new Raft server, and leaves its partitions as
+// they are. Package clusterjoin explains the steps. The components from index firstPart on belong
+// to the old server.
 func (n *Node) rejoin(ctx context.Context, why clusterjoin.StaleLogError, parts *components, firstPart int) error {
 	directory, err := uuid.New(rand.Reader)
 	if err != nil {
@@ -45,8 +46,8 @@ func (n *Node) rejoin(ctx context.Context, why clusterjoin.StaleLogError, parts 
 }
 
 // quarantineMetadata moves the files of a metadata log into a subdirectory, because dir may be a
-// mount point. They move one by one in the order of their names, raft.db before snapshots, so a
-// crash leaves a log that is whole or gone.
+// mount point. They move one by one in the order of their names, raft.db before snapshots, so after
+// a crash the log is either complete or missing.
 func quarantineMetadata(dir, subdir string) error {
 	m, err := planMove(dir, subdir, nil)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 )
 
-// A move that stops halfway leaves a log that counts as gone, and the next one finishes the work.
+// A quarantine that is interrupted halfway leaves a log that counts as missing, and the next
+// attempt finishes the work.
 func TestMetadataQuarantineIsResumableAndRepeatable(t *testing.T) {
 	dir := t.TempDir()
 	left := fstest.MapFS{"cluster.a.old/raft.db": {}, "server-id": {}, "snapshots/1/meta.json": {}}

@@ -21,7 +21,8 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// securedBroker is a secured broker with the topic t. Every user but nobody is a super user.
+// securedBroker is a broker with authentication, ACLs and the topic t. Every user except "nobody"
+// is a super user.
 type securedBroker struct {
 	*Node
 	t *testing.T

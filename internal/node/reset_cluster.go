@@ -13,21 +13,21 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// ResetResult describes the cluster of one broker that ResetCluster sets aside.
+// ResetResult describes the single-broker cluster whose data ResetCluster quarantines.
 type ResetResult struct {
 	ClusterID string
 	Topics    int
-	Data      string   // where its data directory is afterwards
-	LogDirs   []string // and its log directories
+	Data      string   // new location of the data directory's contents
+	LogDirs   []string // new locations of the log directories' contents
 }
 
-// ResetCluster empties the directories of a stopped broker that is a cluster of its own, so that
+// ResetCluster empties the directories of a stopped broker that is a single-broker cluster, so that
 // it can join or form another cluster. If dry is set, nothing is changed.
 //
 // Clusters cannot merge, and this broker has the only copy of its records. So nothing is deleted:
 // the contents of each directory move into a subdirectory, on which a broker can be started again.
 // The directories themselves stay, because each may be a mount point. The metadata log moves last,
-// so a run that was interrupted can be repeated.
+// so an interrupted run can be repeated.
 func ResetCluster(data string, logDirs []string, dry bool) (ResetResult, error) {
 	unlock, err := lockOffline(data, dry)
 	if err != nil {
@@ -64,16 +64,17 @@ func ResetCluster(data string, logDirs []string, dry bool) (ResetResult, error) 
 	return f, nil
 }
 
-// The name of a directory for what is set aside. No partition's directory can have it.
+// These enclose the name of a subdirectory with quarantined files. No partition directory can have
+// such a name.
 const quarantinePrefix, quarantineSuffix = "cluster.", ".old"
 
-// dirMove takes some entries of a directory into another one.
+// dirMove moves the named entries of one directory into another.
 type dirMove struct {
 	from, to string
 	names    []string
 }
 
-// planMoves lists what has to leave each of dirs. The last of them is the data directory.
+// planMoves lists the entries to move out of each of dirs. The last of dirs is the data directory.
 func planMoves(dirs []string, subdir string) (moves []dirMove, err error) {
 	for i, dir := range dirs {
 		if dirs[i], err = filepath.Abs(dir); err != nil {
@@ -91,7 +92,8 @@ func planMoves(dirs []string, subdir string) (moves []dirMove, err error) {
 	return append(moves, dirMove{from: data, to: filepath.Join(data, subdir), names: []string{"raft"}}), nil
 }
 
-// planMove lists what has to leave dir for its subdirectory aside. The paths in keep stay.
+// planMove lists the entries to move from dir into its subdirectory subdir. The paths in keep stay
+// in place.
 func planMove(dir, subdir string, keep []string) (dirMove, error) {
 	m := dirMove{from: dir, to: filepath.Join(dir, subdir)}
 	entries, err := vfs.OS().ReadDir(dir)
@@ -107,8 +109,8 @@ func planMove(dir, subdir string, keep []string) (dirMove, error) {
 	return m, err
 }
 
-// staysInPlace reports whether an entry keeps its place: it is no part of the cluster, or leads to one of
-// the broker's directories.
+// staysInPlace reports whether an entry is not moved, because it is not cluster data or is on the
+// path to one of the broker's directories.
 func staysInPlace(path string, dirs []string) bool {
 	name := filepath.Base(path)
 	return name == "lost+found" || name == lockName ||

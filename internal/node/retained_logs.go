@@ -8,8 +8,9 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// newRetained builds the service that retains deleted topics. The log directories and the cluster
-// membership must exist first. synced has the topics that the previous run has synced.
+// newRetained builds the service that retains the logs of deleted topics. The log directories and
+// the cluster membership must exist first. synced holds the topics that the previous run synced to
+// disk.
 func (n *Node) newRetained(synced durability.Topics) *retained.Service {
 	start := n.dirs.RunHistory()
 	return retained.New(retained.Options{

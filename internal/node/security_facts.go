@@ -15,13 +15,13 @@ import (
 	"github.com/karstlog/karst/storage"
 )
 
-// securityFacts gathers the facts behind doctor's security findings. DescribeConfigs would not do:
-// it lacks what the broker derives, such as an open cluster port, and cannot see the modes of
-// files.
+// securityFacts gathers the inputs of the security checks of `kctl doctor`. DescribeConfigs is not
+// enough for them: it does not show what the broker derives, such as an unprotected cluster port,
+// or the permissions of files.
 func (n *Node) securityFacts() *kctlmsg.SecurityFacts {
 	c, im := n.o.Config, n.quorum.Image()
 	current, err := n.authSettings(im)
-	if err != nil { // then the changes at run time were not applied
+	if err != nil { // then the dynamic changes were not applied either
 		current = c
 	}
 	a, acls, secured := c.Authorization, im.Security().ACLs, c.Authenticates() || c.Authorization.Enabled
@@ -52,7 +52,7 @@ func (n *Node) securityFacts() *kctlmsg.SecurityFacts {
 		s.Gossip = kctlmsg.PortSecurity{Exposed: exposed(c.Cluster.GossipAddr), Encrypted: keyed, RequiresAuth: keyed}
 	}
 	if !n.o.InMemory {
-		failing := n.dirs.Problems() // their disks may never answer
+		failing := n.dirs.Problems() // their disks may hang
 		s.ReadableData = slices.DeleteFunc(slices.Clone(c.LogDirs), func(dir string) bool {
 			return slices.ContainsFunc(failing, func(p storage.DirProblem) bool { return p.Path == dir }) ||
 				!vfs.OthersCanRead(dir, "*-*", "*.log")
@@ -66,8 +66,8 @@ func (n *Node) securityFacts() *kctlmsg.SecurityFacts {
 	return s
 }
 
-// makeAbsolute turns paths into absolute ones in place, since the reader does not know the broker's
-// working directory.
+// makeAbsolute makes paths absolute in place, because the client does not know the broker's working
+// directory.
 func makeAbsolute(paths []string) {
 	for i, path := range paths {
 		if abs, err := filepath.Abs(path); err == nil {
@@ -120,7 +120,7 @@ func countGroupACLs(acls *acl.Set) (n int) {
 	return n
 }
 
-// secretFiles lists the files with keys and passwords. The list may hold the empty name.
+// secretFiles lists the files with keys and passwords. The list may contain an empty name.
 func secretFiles(c *config.Broker, listeners map[string]config.ListenerSecurity) []string {
 	files := append([]string{c.Cluster.TLSKey, c.Cluster.GossipKeyFile}, c.SecretFiles...)
 	for _, l := range listeners {

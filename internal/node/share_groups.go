@@ -72,7 +72,8 @@ func (n *Node) createDeadLetterTopic(ctx context.Context, name string) error {
 	return n.syncImage(ctx)
 }
 
-// syncImage waits until the local replicas follow all metadata that was committed before the call.
+// syncImage waits until the local replicas have applied all metadata that was committed before the
+// call.
 func (n *Node) syncImage(ctx context.Context) error {
 	if err := n.quorum.Barrier(ctx); err != nil {
 		return err

@@ -14,16 +14,17 @@ import (
 const (
 	firstProgressReport = 3 * time.Second
 	progressInterval    = 30 * time.Second
-	// startupFreeBytes is enough free space for the metadata log and the checkpoints that a start writes.
+	// startupFreeBytes is enough free space for the metadata log and the checkpoints that startup
+	// writes.
 	startupFreeBytes = 16 << 20
 
-	// FullDiskAdvice says what to do if a start finds no space.
+	// FullDiskAdvice explains what to do if a broker cannot start because its disk is full.
 	FullDiskAdvice = "free 16 MiB: enlarge the volume, delete other programs' files, or delete directories whose " +
 		"names end in -delete. Do not delete segments or raft/ manually. Once the broker is running, use `kctl topic " +
 		"trim` or `kctl topic delete` to free more space"
 )
 
-// reportProgress logs what a slow start is waiting for, until the node is ready.
+// reportProgress logs what a slow startup is waiting for, until the node is ready.
 func (n *Node) reportProgress(ctx context.Context) error {
 	for wait := firstProgressReport; timeutil.Sleep(ctx.Done(), wait); wait = progressInterval {
 		phase := n.phase.Load()
@@ -46,7 +47,7 @@ func (n *Node) reportProgress(ctx context.Context) error {
 	return nil
 }
 
-// withDiskFullAdvice adds the remedy to an error that ended the start.
+// withDiskFullAdvice appends FullDiskAdvice to a startup error that a full disk caused.
 func withDiskFullAdvice(err error) error {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return fmt.Errorf("%w; %s", err, FullDiskAdvice)

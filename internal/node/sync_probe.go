@@ -11,11 +11,11 @@ import (
 	"github.com/karstlog/karst/storage"
 )
 
-// probeFile is rewritten to time a disk's syncs. Its content means nothing.
+// probeFile is rewritten to measure a disk's sync latency. Its content is irrelevant.
 const probeFile = "karst.probe"
 
-// measureSyncLatency returns how long a small write takes to reach the slowest disk of this broker, or 0. It
-// leaves directories that fail to package storage, which reports them.
+// measureSyncLatency returns how long a small write and sync take on this broker's slowest disk, or
+// 0. It skips failing directories, which package storage reports.
 func (n *Node) measureSyncLatency() (slowest time.Duration) {
 	problems, timed := n.dirs.Problems(), map[string]bool{}
 	for _, dir := range append([]string{n.o.Config.Data}, n.o.Config.LogDirs...) {

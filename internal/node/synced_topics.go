@@ -18,8 +18,8 @@ import (
 const syncedTopicsFile = "synced-topics.json"
 
 type syncedTopicsRecord struct {
-	// Run is the incarnation that wrote the file. The file is void once a later run has registered,
-	// even if that was a release that does not know the file.
+	// Run is the incarnation that wrote the file. The file is invalid once a later run has
+	// registered, even if that was a release that does not know the file.
 	Run string `json:"run"`
 	durability.Topics
 }

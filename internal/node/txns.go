@@ -34,8 +34,8 @@ func (n *Node) newTxns() *txncoordinator.Coordinator {
 	})
 }
 
-// checkTxnRollback looks for transactions that the logs know and the image does not. An import has moved
-// the counter of producer ids far beyond those that it brought.
+// checkTxnRollback looks for transactions that are in the logs but missing from the metadata image.
+// It ignores imported producer ids, which are far below the counter because an import advances it.
 func (n *Node) checkTxnRollback(ctx context.Context, im *metadata.Image) {
 	n.txns.DetectMetadataRollback(ctx, im, im.NextProducerID()-cluster.ProducerIDGap/2)
 }

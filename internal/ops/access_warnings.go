@@ -15,17 +15,18 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A change that takes access away is stored even if it matches nobody, or if the user has another
-// way in. Its "done" would then mislead, so the change warns of both. It asks before it acts, because
-// it may end the caller's own access, and only briefly, because it may be urgent.
+// A change that revokes access is stored even if it matches no user, or if the user still has
+// another way to authenticate. The status "done" would then be misleading, so the functions in this
+// file warn of both cases. They query the brokers before the change, because it may end the
+// caller's own access, and with a short timeout, because it may be urgent.
 
 func (c Client) withShortTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	const limit = 2 * time.Second
 	return context.WithTimeout(ctx, min(limit, cmp.Or(c.Timeout/4, limit)))
 }
 
-// askAuthorizers asks each broker about a principal, since each has its own settings. The answer of
-// a broker that gives none is nil.
+// askAuthorizers queries each broker about a principal, since each broker has its own authorizer
+// settings. The entry of a broker that does not respond is nil.
 func (c Client) askAuthorizers(ctx context.Context, ids []int32, principal string) []*kctlmsg.ACLDecision {
 	q := kctlmsg.CheckACLRequest{
 		Principal: principal, Operation: int8(acl.Describe), ResourceType: int8(acl.Cluster), Resource: acl.ClusterName,
@@ -39,8 +40,8 @@ func (c Client) askAuthorizers(ctx context.Context, ids []int32, principal strin
 	return responses
 }
 
-// SuperUsers returns those of the principals that a broker has in super.users. Every live broker
-// must answer.
+// SuperUsers returns those of the principals that any broker lists in super.users. It fails unless
+// every live broker responds.
 func (c Client) SuperUsers(ctx context.Context, principals []string) (found []string, _ error) {
 	ids, err := c.Brokers(ctx)
 	for _, principal := range principals {
@@ -58,16 +59,16 @@ func (c Client) SuperUsers(ctx context.Context, principals []string) (found []st
 	return found, err
 }
 
-// userStatus is what the brokers together know of a user.
+// userStatus combines what the brokers report about one user.
 type userStatus struct {
 	principal   string
-	authMethods []string // the kinds that some broker accepts under this name
-	unknown     bool     // some broker has not told its kinds
+	authMethods []string // those that some broker accepts for this name
+	unknown     bool     // some broker has not reported its methods
 	superUser   bool
 }
 
-// userStatuses describes those of the principals that are single users. It leaves out a user of whom no
-// broker can tell, as with Apache Kafka.
+// userStatuses returns the status of each principal that is a single user. It omits users about
+// which no broker can report, as with Apache Kafka.
 func (c Client) userStatuses(ctx context.Context, principals ...string) []userStatus {
 	principals = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(principals))), func(p string) bool {
 		return p == acl.Everyone || !strings.HasPrefix(p, "User:")
@@ -75,7 +76,7 @@ func (c Client) userStatuses(ctx context.Context, principals ...string) []userSt
 	if len(principals) == 0 {
 		return nil
 	}
-	ids, _ := c.Brokers(ctx) // the caller's own requests report a cluster that does not answer
+	ids, _ := c.Brokers(ctx) // the caller's own requests report an unreachable cluster
 	all := make([]userStatus, len(principals))
 	tasks.Each(8, len(all), func(i int) {
 		s := &all[i]
@@ -120,8 +121,9 @@ func principalsOf(bindings []acl.Binding, p acl.Permission) (principals []string
 	return principals
 }
 
-// WarnOfNewACLs is WarnOfIneffectiveACLs for bindings that are about to be created. It also warns of a Deny
-// that stops nobody. newUsers are the names of users who are created together with the bindings.
+// WarnOfNewACLs is WarnOfIneffectiveACLs for bindings that are about to be created. It also warns
+// of a Deny ACL that blocks nobody. newUsers are the names of users that are created together with
+// the bindings.
 func (c Client) WarnOfNewACLs(ctx context.Context, bindings []acl.Binding, newUsers ...string) {
 	c.WarnOfIneffectiveACLs(ctx, bindings)
 	ctx, cancel := c.withShortTimeout(ctx)
@@ -134,8 +136,8 @@ func (c Client) WarnOfNewACLs(ctx context.Context, bindings []acl.Binding, newUs
 	}
 }
 
-// WarnOfRemainingPermissions says what goes on allowing that which the bindings allow, once they are
-// deleted.
+// WarnOfRemainingPermissions warns if the access that the bindings allow remains after their
+// deletion: through other ACLs, super.users or allow.everyone.if.no.acl.found.
 func (c Client) WarnOfRemainingPermissions(ctx context.Context, deleted []acl.Binding) {
 	principals := principalsOf(deleted, acl.Allow)
 	if len(principals) == 0 {
@@ -163,8 +165,8 @@ func (c Client) WarnOfRemainingPermissions(ctx context.Context, deleted []acl.Bi
 	}
 }
 
-// WarnOfRemainingAccess says what a user keeps after a revocation or a deletion. removed are the ACLs
-// that the same command deletes.
+// WarnOfRemainingAccess warns of the access that a user keeps after a revocation or a deletion.
+// removed are the ACLs that the same command deletes.
 func (c Client) WarnOfRemainingAccess(ctx context.Context, q kctlmsg.RevokeRequest, removed ...acl.Binding) {
 	c.WarnOfPrincipalTypos(q.Principal)
 	if q.Undo {
@@ -204,10 +206,10 @@ func (c Client) WarnOfRemainingAccess(ctx context.Context, q kctlmsg.RevokeReque
 	}
 }
 
-// WarnOfRemainingCredentials says what a user keeps if only some credentials are changed, as Kafka's tools
-// do it. In changed, 0 stands for a deletion.
+// WarnOfRemainingCredentials warns of the access that a user keeps if only some credentials are
+// changed, as Kafka's tools do. In changed, 0 stands for a deletion.
 func (c Client) WarnOfRemainingCredentials(ctx context.Context, user string, changed Credentials) {
-	users, _ := c.Users(ctx, user) // the change itself reports a refusal
+	users, _ := c.Users(ctx, user) // the change itself reports any error
 	deleted, replaced := 0, false
 	for _, m := range slices.Sorted(maps.Keys(users[user])) {
 		switch iterations, named := changed[m]; {

@@ -30,7 +30,7 @@ func (a ACLs) Select(keep func(acl.Binding) bool) []acl.Binding {
 	return slices.DeleteFunc(a.Sorted(), func(b acl.Binding) bool { return !keep(b) })
 }
 
-// ToDelete is Select for a deletion, which must find something.
+// ToDelete is Select for a deletion. It returns an error if no binding matches.
 func (a ACLs) ToDelete(chosen func(acl.Binding) bool) ([]acl.Binding, error) {
 	if found := a.Select(chosen); len(found) > 0 {
 		return found, nil
@@ -182,7 +182,8 @@ func (c Client) ACLChange(bindings []acl.Binding, create bool, outcomes []error,
 // Permissions lists the permitted operations by resource type.
 type Permissions map[acl.ResourceType][]acl.Operation
 
-// Roles are bundles of operations. The producer and the consumer are those of kafka-acls.
+// Roles are predefined sets of permissions. The producer and consumer roles match those of
+// kafka-acls.
 var Roles = map[string]Permissions{
 	"producer": {acl.Topic: {acl.Write, acl.Describe, acl.Create}, acl.TransactionalID: {acl.Write, acl.Describe}},
 	"consumer": {acl.Topic: {acl.Read, acl.Describe}, acl.Group: {acl.Read}},

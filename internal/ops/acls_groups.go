@@ -20,7 +20,8 @@ func GroupPrincipals(names []string) (principals []string) {
 	return principals
 }
 
-// WarnOfPrincipalTypos warns of each principal that is probably not spelled as its logins are.
+// WarnOfPrincipalTypos warns of each principal that is probably spelled differently from the name
+// under which its user authenticates.
 func (c Client) WarnOfPrincipalTypos(principals ...string) {
 	for _, p := range slices.Compact(slices.Sorted(slices.Values(principals))) {
 		if meant := acl.NormalizePrincipal(p); meant != p {
@@ -33,8 +34,9 @@ func (c Client) WarnOfPrincipalTypos(principals ...string) {
 	}
 }
 
-// WarnOfIneffectiveACLs warns of bindings that match nobody: by a slip, or because groups of users do not
-// apply. It says nothing of groups to Apache Kafka, where a plug-in may know them.
+// WarnOfIneffectiveACLs warns of bindings that never match, because of a typo or because the
+// brokers do not enforce ACLs for Group principals. With Apache Kafka it does not warn of Group
+// principals, because an authorizer plug-in may support them.
 func (c Client) WarnOfIneffectiveACLs(ctx context.Context, bindings []acl.Binding) {
 	var principals []string
 	for _, b := range bindings {
@@ -56,8 +58,9 @@ func (c Client) WarnOfIneffectiveACLs(ctx context.Context, bindings []acl.Bindin
 	}
 }
 
-// warnOfIneffectiveNames warns of each Deny whose resource name is probably meant as a pattern or a list.
-// An Allow with such a slip shows itself, by a client that is refused.
+// warnOfIneffectiveNames warns of each Deny ACL whose resource name is probably meant as a pattern
+// or a list. An Allow ACL with the same mistake is noticed anyway, because a client is denied
+// access.
 func (c Client) warnOfIneffectiveNames(bindings []acl.Binding) {
 	warned := map[string]bool{}
 	for _, b := range bindings {
@@ -74,17 +77,18 @@ func (c Client) warnOfIneffectiveNames(bindings []acl.Binding) {
 	}
 }
 
-// WarnIfGroupACLsIgnored warns unless every broker applies all ACLs of groups.
+// WarnIfGroupACLsIgnored warns unless every broker enforces the ACLs of Group principals.
 func (c Client) WarnIfGroupACLsIgnored(ctx context.Context) { c.groupSupport(ctx).warn(c.Warn) }
 
-// groupSupport says which brokers apply the ACLs of groups. Each has its own setting for that.
+// groupSupport records which brokers enforce the ACLs of Group principals. Each broker has its own
+// setting for that.
 type groupSupport struct {
-	responded              bool // by any broker; Apache Kafka does not answer
+	responded              bool // any broker; Apache Kafka never responds
 	ignoring, unresponsive []int32
 }
 
 func (c Client) groupSupport(ctx context.Context) (s groupSupport) {
-	ids, _ := c.Brokers(ctx) // the caller's own requests report a cluster that does not answer
+	ids, _ := c.Brokers(ctx) // the caller's own requests report an unreachable cluster
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
 	for i, d := range c.askAuthorizers(ctx, ids, acl.Everyone) {

@@ -25,10 +25,10 @@ type ACLStep struct {
 	Create   bool
 }
 
-// Steps orders the replacement: new Deny rules, new Allow rules, old Allow rules, old Deny rules.
-// Wherever it stops, the ACLs then allow nothing that is denied both before and after, and all that
-// is allowed both times. The ACLs of the cluster resource come last, because they decide whether the
-// caller may go on.
+// Steps orders the replacement: add Deny ACLs, add Allow ACLs, remove Allow ACLs, remove Deny ACLs.
+// If the replacement stops at any step, the ACLs allow nothing that is denied both before and after
+// it, and everything that is allowed both before and after it. The ACLs of the cluster resource
+// come last, because they determine whether the caller may continue.
 func (r ACLReplacement) Steps() (steps []ACLStep) {
 	for _, ofCluster := range []bool{false, true} {
 		pick := func(from []acl.Binding, p acl.Permission) []acl.Binding {
@@ -103,7 +103,8 @@ func (r ACLReplacement) NeededBy(caller *kctlmsg.Caller) (needed []acl.Binding) 
 	return needed
 }
 
-// Risks names the effects that no single ACL shows. caller is nil if it is unknown.
+// Risks describes the effects of the replacement that are not apparent from any single ACL. caller
+// is nil if it is unknown.
 func (r ACLReplacement) Risks(caller *kctlmsg.Caller) (lines []string) {
 	ofCluster := func(b acl.Binding) bool { return b.Type == acl.Cluster }
 	switch {
@@ -116,7 +117,8 @@ func (r ACLReplacement) Risks(caller *kctlmsg.Caller) (lines []string) {
 	return append(lines, r.openedResources(caller)...)
 }
 
-// openedResources names the resources that are open to everybody once they have lost their last ACL.
+// openedResources describes the resources that become accessible to everyone because they lose
+// their last ACL.
 func (r ACLReplacement) openedResources(caller *kctlmsg.Caller) (lines []string) {
 	if caller == nil || !caller.AllowIfNoACL {
 		return nil
@@ -136,8 +138,8 @@ func (r ACLReplacement) openedResources(caller *kctlmsg.Caller) (lines []string)
 	return slices.Compact(lines)
 }
 
-// stillAllowed names the ACLs that go on allowing all or a part of what a removed one allows. It
-// cannot know to which groups a user belongs.
+// stillAllowed describes the remaining ACLs that allow all or part of what a removed ACL allows. It
+// ignores Group principals, because it cannot know to which groups a user belongs.
 func (r ACLReplacement) stillAllowed() []string {
 	_, after := r.sets()
 	byPrincipal, lines := map[string][]acl.Binding{}, map[string]bool{}
@@ -160,7 +162,8 @@ func (r ACLReplacement) stillAllowed() []string {
 	return slices.Sorted(maps.Keys(lines))
 }
 
-// requestWithin returns a request that b covers. Where b leaves a choice, it follows other.
+// requestWithin returns a request that the binding b covers. Where b has a wildcard or a prefix,
+// the request uses the value from other.
 func requestWithin(b, other acl.Binding) acl.Request {
 	q := acl.Request{Principal: b.Principal, Type: b.Type, Name: b.Name, Operation: b.Operation}
 	if b.Covers(other.Name) {
@@ -181,7 +184,8 @@ func requestWithin(b, other acl.Binding) acl.Request {
 	return q
 }
 
-// Caller returns who the authorizer takes this client for, or nil if the broker does not tell.
+// Caller returns this client's identity as the authorizer sees it, or nil if the broker does not
+// report it.
 func (c Client) Caller(ctx context.Context) *kctlmsg.Caller {
 	d, err := kctlmsg.CheckACL.Call(ctx, Optional(c.Kafka), kctlmsg.CheckACLRequest{
 		Principal: acl.Everyone, Operation: int8(acl.Alter), ResourceType: int8(acl.Cluster), Resource: acl.ClusterName,

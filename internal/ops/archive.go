@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// QueryArchive asks brokers concurrently for their part of the status of tiering and backups. It
-// returns a health.DataGap for each broker that does not answer.
+// QueryArchive queries brokers concurrently for their part of the tiering and backup status. It
+// returns a health.DataGap for each broker that does not respond.
 func (c Client) QueryArchive(ctx context.Context, ids []int32, q kctlmsg.ArchiveRequest,
 ) (reports health.ArchiveReports, gaps []health.DataGap) {
 	responses, errs := queryEach(ctx, ids, func(ctx context.Context, id int32) (kctlmsg.ArchiveStatus, error) {
@@ -26,8 +26,8 @@ func (c Client) QueryArchive(ctx context.Context, ids []int32, q kctlmsg.Archive
 	return reports, gaps
 }
 
-// ArchiveOf is QueryArchive for the brokers of a survey. It asks only if some broker has an object
-// store or reports a restore.
+// ArchiveOf is QueryArchive for the brokers that responded to a Survey. It sends requests only if
+// some broker has an object store or reports a restore.
 func (c Client) ArchiveOf(ctx context.Context, cluster health.Cluster) (health.ArchiveReports, []health.DataGap) {
 	if !cluster.HasArchive() {
 		return nil, nil

@@ -25,7 +25,7 @@ func DescribeBalance(ctx context.Context, c Client, q kctlmsg.BalanceRequest) (k
 
 // BalanceOf asks the controller of a surveyed cluster for the status of balancing. It returns the
 // zero value if there is no controller that supports the request, and a health.DataGap if the
-// controller does not answer.
+// controller does not respond.
 func BalanceOf(ctx context.Context, c Client, cluster health.Cluster) (kctlmsg.BalanceStatus, []health.DataGap) {
 	if cluster.Nodes[cluster.Controller].LogBytes == nil || len(cluster.Brokers) < 2 {
 		return kctlmsg.BalanceStatus{}, nil
@@ -35,7 +35,7 @@ func BalanceOf(ctx context.Context, c Client, cluster health.Cluster) (kctlmsg.B
 
 // BalanceAt is BalanceOf for a controller that is known to support the request.
 func BalanceAt(ctx context.Context, c Client, controller int32) (kctlmsg.BalanceStatus, []health.DataGap) {
-	// The timeout is doubled because the controller queries other brokers before it answers.
+	// The timeout is doubled because the controller queries other brokers before it responds.
 	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout)
 	defer cancel()
 	a, err := kctlmsg.DescribeBalance.Call(ctx, c.Kafka.Broker(int(controller)), kctlmsg.BalanceRequest{})

@@ -9,9 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// BrokerSupporting asks all brokers at once, and returns the first that answers and supports the request
-// with the given API key. A suspended broker thus delays nothing. If the brokers do not support the
-// request, it returns the error passed as missing.
+// BrokerSupporting queries all brokers concurrently, and returns the first that responds and
+// supports the given API key. A suspended broker therefore causes no delay. If the brokers do not
+// support the key, it returns the error passed as missing.
 func (c Client) BrokerSupporting(ctx context.Context, key int16, missing error) (*kgo.Broker, error) {
 	cluster, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, c.Kafka)
 	if err != nil {
@@ -49,8 +49,8 @@ func (c Client) BrokerSupporting(ctx context.Context, key int16, missing error) 
 	return nil, errs[0]
 }
 
-// Broker returns the receiver for requests to one broker. Like Client.Kafka, and unlike a kgo.Broker,
-// it adds the client's software name and version to an ApiVersions request.
+// Broker returns a requestor for one broker. Like Client.Kafka, and unlike a kgo.Broker, it adds
+// the client's software name and version to an ApiVersions request.
 func (c Client) Broker(id int32) kmsg.Requestor { return oneBroker{c.Kafka, id} }
 
 type oneBroker struct {
@@ -67,8 +67,8 @@ func (b oneBroker) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 	return b.client.Broker(int(b.id)).Request(ctx, req)
 }
 
-// apiKeys returns the keys of the requests that a broker offers to this client. The receiver is
-// Client.Kafka or a Client.Broker, which adds the client's own software name and version: a broker
+// apiKeys returns the API keys that a broker offers to this client. broker must be Client.Kafka or
+// a result of Client.Broker, which add the client's own software name and version: a broker
 // identifies a connection by the last ones that it has received.
 func apiKeys(ctx context.Context, broker kmsg.Requestor) (keys []int16, _ error) {
 	versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, broker)

@@ -13,9 +13,9 @@ import (
 	"github.com/karstlog/karst/internal/ops/health"
 )
 
-// Bundle is an archive for a bug report. People send it outside their organization, so it is built
-// from chosen fields only: nothing is copied whole and cleaned afterwards. That is why it has no
-// file of the broker, no log and no heap profile.
+// Bundle is a diagnostics archive for a bug report. Users send it outside their organization, so it
+// is built from an allowlist of fields; nothing is copied whole and redacted afterwards. That is
+// why it contains no broker files, logs or heap profiles.
 type Bundle struct {
 	Parts   []BundlePart
 	Missing []health.DataGap
@@ -39,7 +39,8 @@ func AddPart[T any](b *Bundle, name, doc string, value T, err error) {
 	}
 }
 
-// Contents says what the bundle holds and what it lacks.
+// Contents returns a text that lists the parts of the bundle, and those that are missing or
+// incomplete.
 func (b *Bundle) Contents() string {
 	var text strings.Builder
 	text.WriteString("Contents:\n")

@@ -22,7 +22,7 @@ func (c Client) BundleCluster(ctx context.Context, b *Bundle, s *health.Snapshot
 	first := *s
 	first.Later, first.Nodes = nil, maps.Clone(s.Nodes)
 	for id, n := range first.Nodes {
-		n.Refusals = nil // they name users
+		n.Refusals = nil // they contain user names
 		first.Nodes[id] = n
 	}
 	AddPart(b, "cluster.json", "brokers, quorum, disks, partitions, log problems", first, nil)

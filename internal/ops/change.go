@@ -9,17 +9,17 @@ import (
 	"github.com/karstlog/karst/internal/ops/operr"
 )
 
-// The statuses of a change. Scripts read them.
+// The statuses of a change. Scripts depend on these values.
 const (
 	Planned     = "planned"   // a dry run
 	Unchanged   = "unchanged" // there was nothing to do
 	Failed      = "failed"
-	Started     = "started"     // the brokers are still at work
-	Unconfirmed = "unconfirmed" // it was made, but some broker did not show it in time
+	Started     = "started"     // the brokers are still working on it
+	Unconfirmed = "unconfirmed" // applied, but not visible on every broker in time
 	Done        = "done"
 )
 
-// Step is one part of a Change. A nil step is left out.
+// Step is one phase of a Change. A nil step is skipped.
 type Step func(context.Context) error
 
 // Then returns a step that runs s and, if that succeeds, next.
@@ -32,7 +32,8 @@ func (s Step) Then(next Step) Step {
 	}
 }
 
-// ProgressStep returns a step in which a command or a page prints how far a change has come.
+// ProgressStep returns a step that only calls report. Commands and console pages use it to show how
+// far a change has progressed.
 func ProgressStep(report func()) Step {
 	return func(context.Context) error {
 		report()
@@ -40,41 +41,46 @@ func ProgressStep(report func()) Step {
 	}
 }
 
-// Change is a plan, an action and a confirmation. The function that makes one changes nothing. It
-// does not know whether this is a dry run, or whether the user has agreed: a Runner does.
+// Change describes a modification of the cluster: what it would destroy, how to apply it, and how
+// to confirm that it has taken effect. Constructing a Change modifies nothing. A Runner executes
+// it, and only the Runner knows whether this is a dry run and whether the user has approved.
 type Change struct {
-	// Losses says what the change would destroy, a line for each thing. The user is asked if there is
-	// any, and agrees by typing Word. It is a function because it may be slow, and is not always
-	// needed.
+	// Losses describes what the change would destroy, with one line for each item. If there are any
+	// lines, the user is prompted, and approves by typing ApprovalWord. It is a function because it
+	// may be slow, and is not always needed.
 	Losses       func(context.Context) ([]string, error)
 	ApprovalWord string
-	// Reversible says that the losses include how to undo the change.
+	// Reversible means that the losses include instructions for undoing the change.
 	Reversible bool
-	// Explicit says that the command itself spells the loss out, as a shorter retention does. A script
-	// is then warned, and needs no agreement.
+	// Explicit means that the command itself states the loss, as setting a shorter retention does.
+	// A script then gets a warning, and needs no approval.
 	Explicit bool
-	// ImpliedLosses returns the losses of an ordered change that the command does not spell out. A script
-	// must agree to those. It may be nil.
+	// ImpliedLosses returns those losses of an Explicit change that the command does not state. A
+	// script must approve them. It may be nil.
 	ImpliedLosses func(context.Context) []string
-	// AlwaysShowLosses says that the losses count records, which the user is told even after agreeing.
+	// AlwaysShowLosses shows the losses even if the user has approved in advance. It is set if they
+	// include record counts.
 	AlwaysShowLosses bool
-	// Precheck fails if the change is certain to fail, so that the user is not asked about it. It changes
-	// nothing, and runs only before a question.
+	// Precheck fails if the change is certain to fail, so that the user is not prompted needlessly.
+	// It modifies nothing, and runs only before a prompt.
 	Precheck Step
-	// DryRun takes the place of Apply in a dry run, and fails where Apply would.
+	// DryRun replaces Apply in a dry run, and fails where Apply would.
 	DryRun Step
 	// Apply makes the change. It is nil if there is nothing to do.
 	Apply Step
-	// Confirm waits until a new client would see the effect. It is nil if Apply's answer came from the
-	// only broker that such a client would ask, such as a coordinator.
+	// Confirm waits until a new client would see the effect. It is nil if the response to Apply
+	// came from the only broker that such a client would query, such as a coordinator.
 	Confirm Step
-	// Running reports whether the brokers are still at work after Apply, as when they move replicas.
+	// Running reports whether the brokers are still working on the change after Apply, as during a
+	// reassignment.
 	Running func() bool
-	// NoTimeout says that the steps may take hours, and limit their requests themselves.
+	// NoTimeout exempts the steps from Runner.Timeout. They may take hours, and set the timeouts of
+	// their own requests.
 	NoTimeout bool
 }
 
-// IrreversibleWarning returns the warning with which a question about the change begins, if it needs one.
+// IrreversibleWarning returns the sentence with which the prompt begins, or "" if the change is
+// reversible.
 func (ch Change) IrreversibleWarning() string {
 	if ch.Reversible {
 		return ""
@@ -82,15 +88,16 @@ func (ch Change) IrreversibleWarning() string {
 	return "This cannot be undone. "
 }
 
-// KnownLosses returns Change.Losses for losses that are known already.
+// KnownLosses returns a Change.Losses function for lines that are already known.
 func KnownLosses(lines ...string) func(context.Context) ([]string, error) {
 	return func(context.Context) ([]string, error) { return lines, nil }
 }
 
-// RunningUntilConfirmed is Change.Running for work that only Confirm sees the end of.
+// RunningUntilConfirmed is a Change.Running function for work whose end only Confirm can observe.
 func RunningUntilConfirmed() bool { return true }
 
-// ValidatedChange makes a change of a request that the brokers can also just validate.
+// ValidatedChange returns a Change for a request that has a validate-only mode, which the dry run
+// uses.
 func ValidatedChange(send func(ctx context.Context, dry bool) error, confirm Step) Change {
 	return Change{
 		DryRun:  func(ctx context.Context) error { return send(ctx, true) },
@@ -99,8 +106,9 @@ func ValidatedChange(send func(ctx context.Context, dry bool) error, confirm Ste
 	}
 }
 
-// PartialFailure marks the error of a step that has succeeded for some of its items, so that those are
-// still confirmed. The status is then theirs. It returns err itself if none has succeeded.
+// PartialFailure marks the error of a step that has succeeded for some of its items, so that the
+// Runner still confirms those items and returns their status. It returns err unchanged if no item
+// has succeeded.
 func PartialFailure(succeeded int, err error) error {
 	if err == nil || succeeded == 0 {
 		return err
@@ -112,8 +120,8 @@ type partialError struct{ error }
 
 func (p partialError) Unwrap() error { return p.error }
 
-// PrecheckResult is the result of Change.Precheck for a change of several items, of which some will be
-// rejected. It only warns if the change can succeed for the others.
+// PrecheckResult returns the result of Change.Precheck for a change of several items, given the
+// rejections that are expected. It fails if all items will be rejected, and otherwise only warns.
 func (c Client) PrecheckResult(items int, rejections []error) error {
 	if len(rejections) == items {
 		return operr.Join(rejections...)
@@ -124,21 +132,23 @@ func (c Client) PrecheckResult(items int, rejections []error) error {
 	return nil
 }
 
-// ErrNotApproved is in the error of a change that the user has not agreed to.
+// ErrNotApproved is wrapped by the error of a change that the user has not approved.
 var ErrNotApproved = errors.New("nothing was changed")
 
-// Runner carries changes out. kctl makes one from a command's flags, and the console from a form.
+// Runner executes changes. kctl configures one from a command's flags, and the console from a form.
 type Runner struct {
 	DryRun, Approved, NoWait bool
-	// Timeout limits the plan, and again the rest, so that the time at a question does not count.
-	// 0 is no limit.
+	// Timeout applies separately to planning and to the remaining steps, so that time spent at the
+	// prompt does not count. 0 means no limit.
 	Timeout time.Duration
-	// Prompt returns nil if the change may go on. Show gets the losses that it is not asked about.
+	// Prompt asks the user to approve the losses, and returns nil if the change may proceed.
+	// ShowLosses displays the losses when there is no prompt.
 	Prompt     func(losses []string) error
 	ShowLosses func(losses []string)
 }
 
-// Run shows the plan, stops at a dry run, asks, applies and waits. It returns the status.
+// Run shows the losses or prompts for their approval, applies the change and waits for its
+// confirmation. A dry run calls Change.DryRun instead of applying it. Run returns the status.
 func (r Runner) Run(ctx context.Context, ch Change) (string, error) {
 	if ch.Apply == nil {
 		return Unchanged, nil
@@ -172,7 +182,7 @@ func (r Runner) Run(ctx context.Context, ch Change) (string, error) {
 	return status, cmp.Or(some.error, err)
 }
 
-// review puts the losses of a change before the user.
+// review shows the losses of a change to the user, and prompts for approval if necessary.
 func (r Runner) review(ctx context.Context, ch Change) error {
 	if ch.Losses == nil || r.Approved && !r.DryRun && !ch.Explicit && !ch.AlwaysShowLosses {
 		return nil

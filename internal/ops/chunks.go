@@ -14,16 +14,16 @@ import (
 	"github.com/karstlog/karst/internal/util/groupoffsets"
 )
 
-// A broker closes the connection on a request that is too long, so every list that grows with the
-// cluster is sent in pieces. A piece has at most 10,000 items, which is Kafka's limit on the changes
-// in one request, and as records it fits into a batch of Kafka's default size.
+// A broker closes the connection if a request is too large, so every list that grows with the
+// cluster is sent in chunks. A chunk has at most 10,000 items, which is Kafka's limit on the
+// changes in one request, and when stored as records it fits into a batch of Kafka's default size.
 const (
 	maxChunkBytes = 1_000_000
-	itemBytes     = 100 // what an item counts beside its texts
+	itemBytes     = 100 // the overhead of an item, in addition to its strings
 )
 
-// Chunks divides a list among requests. size returns the bytes of an item's texts. An empty list is
-// one piece, because it often asks for everything.
+// Chunks splits a list into one chunk for each request. size returns the length of an item's
+// strings in bytes. An empty list yields one empty chunk, because it often requests everything.
 func Chunks[T any](items []T, size func(T) int) (chunks [][]T) {
 	from, bytes := 0, 0
 	for i, item := range items {
@@ -36,11 +36,11 @@ func Chunks[T any](items []T, size func(T) int) (chunks [][]T) {
 	return append(chunks, items[from:])
 }
 
-// NameSize is the size of a name, for Chunks.
+// NameSize is the size function of Chunks for a list of names.
 func NameSize(name string) int { return len(name) }
 
-// InChunks calls a method of kadm for the Chunks of a list of names. As kadm does, it returns the
-// results that it has got also with an error, which is the first.
+// InChunks calls a kadm method for each chunk of a list of names, and merges the results. Like
+// kadm, it returns partial results together with an error, which is the first that occurred.
 func InChunks[M ~map[string]V, V any](ctx context.Context, ask func(context.Context, ...string) (M, error),
 	names []string,
 ) (M, error) {
@@ -63,8 +63,9 @@ func queryChunks[M ~map[string]V, V, P any](ctx context.Context, ask func(contex
 	return all, first
 }
 
-// withoutRepeatedParts shortens an error that has an equal part for each item of a request. Callers
-// inspect the error for each item too, which would take quadratic time.
+// withoutRepeatedParts removes duplicates from a kadm.ShardErrors that has the same error for each
+// item of a request. Callers also inspect the error for each item, which would otherwise take
+// quadratic time.
 func withoutRepeatedParts(err error) error {
 	if parts, ok := errors.AsType[*kadm.ShardErrors](err); ok {
 		seen := map[string]int{}
@@ -86,8 +87,8 @@ func (c Client) ManyOffsets(ctx context.Context, groups []string) kadm.FetchOffs
 	return all
 }
 
-// Chunked returns a receiver that sends the list of a reading request in Chunks, and joins the
-// responses. If one piece fails, the request has failed.
+// Chunked returns a requestor that splits the list in a read-only request with Chunks, and merges
+// the responses. If one chunk fails, the whole request fails.
 func Chunked(to kmsg.Requestor) kmsg.Requestor { return chunkedRequestor(to.Request) }
 
 type chunkedRequestor func(context.Context, kmsg.Request) (kmsg.Response, error)
@@ -116,7 +117,7 @@ func (send chunkedRequestor) Request(ctx context.Context, req kmsg.Request) (kms
 		return sendChunks(ctx, send, Chunks(r.Topics, func(t item) int { return TopicSize(t.Topic, len(t.Partitions)) }),
 			func(some []item) kmsg.Request { q := *r; q.Topics = some; return &q },
 			func(all, a *kmsg.ListOffsetsResponse) { all.Topics = append(all.Topics, a.Topics...) })
-	case *kmsg.DescribeLogDirsRequest: // a directory is listed once for each piece
+	case *kmsg.DescribeLogDirsRequest: // a directory is listed once for each chunk
 		type item = kmsg.DescribeLogDirsRequestTopic
 		return sendChunks(ctx, send, Chunks(r.Topics, func(t item) int { return TopicSize(t.Topic, len(t.Partitions)) }),
 			func(some []item) kmsg.Request { q := *r; q.Topics = some; return &q },
@@ -127,10 +128,10 @@ func (send chunkedRequestor) Request(ctx context.Context, req kmsg.Request) (kms
 	return send(ctx, req)
 }
 
-// TopicSize is the size of a topic with so many partitions, for Chunks.
+// TopicSize returns the size of a topic with the given number of partitions, for Chunks.
 func TopicSize(name string, partitions int) int { return len(name) + itemBytes*max(0, partitions) }
 
-// PartitionChunks is Chunks for a set of partitions. A topic is not divided.
+// PartitionChunks is Chunks for a set of partitions. It never splits a topic.
 func PartitionChunks(set kadm.TopicsSet) (chunks []kadm.TopicsSet) {
 	for _, topics := range Chunks(set.Topics(), func(t string) int { return TopicSize(t, len(set[t])) }) {
 		if len(topics) == len(set) {

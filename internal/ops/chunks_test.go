@@ -44,7 +44,7 @@ func TestChunkedRequestsFitTheBrokersSizeLimit(t *testing.T) {
 }
 
 func TestFailedChunkIsReportedOnce(t *testing.T) {
-	names := manyNames(20_000, 100) // four pieces
+	names := manyNames(20_000, 100) // four chunks
 	got, failure := InChunks(t.Context(), func(_ context.Context, some ...string) (map[string]error, error) {
 		if some[0] == names[0] {
 			return nil, &kadm.ShardErrors{Errs: slices.Repeat([]kadm.ShardError{{Err: io.EOF}}, len(some))}

@@ -61,7 +61,8 @@ func (r Resource) Scope() config.Scope {
 	return 0
 }
 
-// Source is how DescribeConfigs names a value that was set on the resource itself.
+// Source returns the source that DescribeConfigs reports for a value that was set on the resource
+// itself.
 func (r Resource) Source() kmsg.ConfigSource {
 	switch {
 	case r.Kind == kmsg.ConfigResourceTypeTopic:
@@ -76,7 +77,7 @@ func (r Resource) Source() kmsg.ConfigSource {
 	return kmsg.ConfigSourceClientMetricsConfig
 }
 
-// Describe asks for the named settings, or for all when keys is nil.
+// Describe returns a request for the named settings, or for all if keys is nil.
 func (r Resource) Describe(keys []string) *kmsg.DescribeConfigsRequest {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	res := kmsg.NewDescribeConfigsRequestResource()
@@ -176,7 +177,7 @@ func ConfigRowsOf(resp *kmsg.DescribeConfigsResponse) ([]ConfigRow, error) {
 	return out, nil
 }
 
-// ChangedOnly keeps what was set on the resource itself.
+// ChangedOnly returns the rows whose values were set on the resource itself.
 func ChangedOnly(rows []ConfigRow) []ConfigRow {
 	return slices.DeleteFunc(slices.Clone(rows), func(r ConfigRow) bool { return r.Source != r.Resource.Source() })
 }
@@ -207,8 +208,8 @@ func LooksSecret(key string) bool {
 	return slices.ContainsFunc([]string{"password", "secret", ".token"}, func(end string) bool { return strings.HasSuffix(key, end) })
 }
 
-// BrokerValues returns the values of some settings of a broker, or nil if the broker does not answer
-// or the user may not read them.
+// BrokerValues returns the values of some settings of a broker, or nil if the broker does not
+// respond or the user may not read them.
 func (c Client) BrokerValues(ctx context.Context, id int32, settings ...string) map[string]string {
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()

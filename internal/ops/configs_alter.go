@@ -24,8 +24,8 @@ type Alteration struct {
 	Status   string
 }
 
-// DeletesNothing reports whether the change deletes a setting that its resource cannot have. A
-// broker can have any, for the sake of plug-ins.
+// DeletesNothing reports whether the change deletes a setting that does not exist for its resource
+// type. It is always false for brokers, which accept any setting for the sake of plug-ins.
 func (a Alteration) DeletesNothing() bool {
 	scope := a.Resource.Scope()
 	_, known := config.Lookup(scope, a.Key)
@@ -62,7 +62,8 @@ func CheckValueSizes(changes []Alteration) error {
 // AlterOptions control AlterConfigs. Dry only validates. NoWait returns before the change is visible on all brokers.
 type AlterOptions struct{ Dry, NoWait bool }
 
-// AlterConfigs changes settings. It returns the changes of the resources that were not refused.
+// AlterConfigs changes settings. It returns the changes of the resources that the brokers have
+// accepted.
 func AlterConfigs(ctx context.Context, c Client, changes []Alteration, o AlterOptions) ([]Alteration, error) {
 	if err := CheckValueSizes(changes); err != nil {
 		return nil, err
@@ -97,7 +98,8 @@ func AlterConfigs(ctx context.Context, c Client, changes []Alteration, o AlterOp
 	return done, cmp.Or(err, c.WaitForAlterations(ctx, done))
 }
 
-// alterConfigsInChunks stops at the first request that fails, and returns the answers until then.
+// alterConfigsInChunks stops at the first request that fails, and returns the responses received
+// until then.
 func alterConfigsInChunks(ctx context.Context, to kmsg.Requestor, req kmsg.IncrementalAlterConfigsRequest,
 ) (responses []kmsg.IncrementalAlterConfigsResponseResource, _ error) {
 	size := func(r kmsg.IncrementalAlterConfigsRequestResource) int {
@@ -118,7 +120,7 @@ func alterConfigsInChunks(ctx context.Context, to kmsg.Requestor, req kmsg.Incre
 	return responses, nil
 }
 
-// warnOfMisspelling names the unknown settings among deletions, which brokers accept.
+// warnOfMisspelling warns of deletions of unknown settings, which brokers accept without an error.
 func (c Client) warnOfMisspelling(changes []Alteration) {
 	for _, a := range changes {
 		if !a.DeletesNothing() {
@@ -202,7 +204,7 @@ func nameHint(err error, scope config.Scope, keys []string) error {
 	return err
 }
 
-// readOnlyAdvice names a setting of the same meaning that can change while brokers run, if any.
+// readOnlyAdvice suggests an equivalent dynamic setting if there is one, and otherwise a restart.
 func readOnlyAdvice(o config.Option) string {
 	for _, name := range o.Synonyms {
 		if other, _ := config.Lookup(o.Scope, name); other.Update != config.ReadOnly {

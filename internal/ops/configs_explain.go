@@ -13,11 +13,11 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// ConfigExplanation is a setting's value for people.
+// ConfigExplanation describes a setting and its value for display.
 type ConfigExplanation struct {
-	// Display is the value in a unit that suits it, such as "7 days" or "no limit", or else the value
-	// itself. Typed is what a user would type: Words if ConfigText reads that back exactly, and
-	// otherwise the value.
+	// Display is the value in a suitable unit, such as "7 days" or "no limit", or else the raw
+	// value. Input is the text for an input field: Display if ConfigText parses that to exactly the
+	// same value, and otherwise the raw value.
 	Display, Input string
 	Doc            string
 	Choices        []string // the allowed values, if there are only a few
@@ -43,7 +43,7 @@ var (
 	unitMillis = [...]int64{config.Milliseconds: 1, config.Seconds: 1000, config.Minutes: 60_000, config.Hours: 3_600_000}
 )
 
-// unlimitedValue returns the value with which a setting sets no limit, and the word for that.
+// unlimitedValue returns the value that means "no limit" for a setting, and its display text.
 func unlimitedValue(o config.Option) (value, word string) {
 	name := strings.TrimPrefix(o.Name, "log.")
 	switch largest := strconv.FormatInt(math.MaxInt64, 10); {
@@ -114,7 +114,7 @@ var durationTerm = lazyregexp.New(`(?i)([\d.]+) *(millisecond|second|minute|hour
 
 // ConfigText converts a value that a user has typed, such as 7d, "2 weeks" or "forever", to the
 // text that Kafka's brokers accept. Unlike Canonical, it keeps the digits of a decimal number, as
-// the broker does. It returns a value that it cannot read as it is.
+// the broker does. A value that it cannot parse is returned unchanged.
 func ConfigText(scope config.Scope, name, value string) string {
 	o, known := config.Lookup(scope, name)
 	if !known {

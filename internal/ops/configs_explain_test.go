@@ -33,7 +33,7 @@ func TestExplainFormatsSettingsWithUnits(t *testing.T) {
 	}
 }
 
-// Whoever opens a setting and saves it untouched changes nothing.
+// Opening a setting in a form and saving it unedited must not change its value.
 func TestExplainedValuesRoundTrip(t *testing.T) {
 	for _, r := range []Resource{TopicResource("t"), BrokerResource(1)} {
 		for _, o := range config.Options(r.Scope()) {

@@ -14,8 +14,8 @@ import (
 
 const cleanupPolicy = "cleanup.policy"
 
-// topicTraits is what decides whether a topic's setting has the effect that its value suggests. The
-// zero value of a field stands for unknown.
+// topicTraits holds the properties that determine whether a topic's setting has the effect that its
+// value suggests. The zero value of a field means unknown.
 type topicTraits struct {
 	replicas int
 	policy   string

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Events reads the cluster's history from any broker that keeps one. A zero until is no limit. Each
-// page has its own timeout, so ctx needs none.
+// Events reads the cluster's event history from any broker that keeps one. A zero until means no
+// limit. Each page has its own timeout, so ctx needs none.
 func (c Client) Events(ctx context.Context, since, until time.Time) (kctlmsg.Events, error) {
 	limited, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
@@ -54,8 +54,9 @@ func ReadEvents(since, until time.Time, maxPages int, read func(kctlmsg.EventQue
 	}
 }
 
-// bundleEvents returns the history without who has ordered a change. It is that of a reader who
-// may see no settings, and so no users or ACLs either.
+// bundleEvents returns the event history without the identity of those who made changes. It is
+// redacted as for a user who has only Describe permissions, and so contains no settings, users or
+// ACLs.
 func (c Client) bundleEvents(ctx context.Context) (*kctlmsg.Events, error) {
 	all, err := c.Events(ctx, time.Time{}, time.Time{})
 	if err != nil {

@@ -129,8 +129,8 @@ func (f topicFailures) add(topic string, code int16) {
 	}
 }
 
-// Recheck gathers a second snapshot into s.Later, if a check needs one to rule out a brief
-// problem. That takes up to two seconds and another survey. If it fails, the checks use the first
+// Recheck gathers a second snapshot into s.Later if a check needs one to rule out a transient
+// problem. That takes up to two seconds and another Survey. If it fails, the checks use the first
 // snapshot, which gets a health.DataGap.
 func (c Client) Recheck(ctx context.Context, s *health.Snapshot, checks []health.Check) {
 	delay := s.RecheckDelay(checks)
@@ -152,9 +152,9 @@ func (c Client) Recheck(ctx context.Context, s *health.Snapshot, checks []health
 	}
 }
 
-// preferController returns the receiver for requests that any broker can answer. It prefers the
-// controller if that has answered the survey, and else the broker with the newest description. Its
-// metadata matches the survey's, and it is known not to hang.
+// preferController returns a requestor for requests that any broker can handle. It prefers the
+// controller if that has responded to the survey, and otherwise the broker with the newest cluster
+// description. That broker's metadata matches the survey, and it is known not to hang.
 func (c Client) preferController(s *health.Snapshot) kmsg.Requestor {
 	for _, id := range []int32{s.Controller, s.RespondingBroker} {
 		if _, ok := s.Nodes[id]; ok {
@@ -187,7 +187,7 @@ func (c Client) gatherTopics(ctx context.Context, s *health.Snapshot) error {
 		if t.Topic == nil {
 			continue
 		}
-		if len(t.Partitions) == 0 { // otherwise they show what the error means
+		if len(t.Partitions) == 0 { // otherwise the partitions show the problem
 			failed.add(*t.Topic, t.ErrorCode)
 		}
 		topic := health.Topic{Name: *t.Topic, Internal: t.IsInternal}
@@ -205,7 +205,7 @@ func (c Client) gatherTopics(ctx context.Context, s *health.Snapshot) error {
 	return nil
 }
 
-// topicIn finds a topic of a snapshot; nil if it has none of that name.
+// topicIn returns the named topic of a snapshot, or nil.
 func topicIn(s *health.Snapshot, name string) *health.Topic {
 	byName := func(t health.Topic, name string) int { return cmp.Compare(t.Name, name) }
 	i, ok := slices.BinarySearchFunc(s.Topics, name, byName)
@@ -278,8 +278,8 @@ func (c Client) gatherReassignments(ctx context.Context, s *health.Snapshot) {
 	}
 }
 
-// queryEach asks brokers concurrently, so that a broker which does not answer cannot hide the answers
-// of the others.
+// queryEach queries brokers concurrently, so that one which does not respond cannot hide the
+// responses of the others.
 func queryEach[B, A any](ctx context.Context, ids []B, ask func(context.Context, B) (A, error)) ([]A, []error) {
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
@@ -292,7 +292,7 @@ func queryEach[B, A any](ctx context.Context, ids []B, ask func(context.Context,
 	return responses, errs
 }
 
-// responsiveBrokers are the live brokers without those that did not answer the survey.
+// responsiveBrokers returns the live brokers, except for those that did not respond to the survey.
 func responsiveBrokers(s *health.Snapshot) (ids []int32) {
 	for _, l := range s.Live {
 		if _, responded := s.Nodes[l.Broker]; responded || len(s.Nodes) == 0 {
@@ -371,7 +371,7 @@ func gatherGroups(ctx context.Context, c Client, s *health.Snapshot) {
 	defer cancel()
 	q := kctlmsg.LagsRequest{Progress: true, ProblemsOnly: true}
 	lags, err := kctlmsg.GroupLags.Call(ctx, c.preferController(s), q)
-	if lags.Partial && timeutil.Sleep(ctx.Done(), health.SettleTime) { // a coordinator that loads for a moment is no finding
+	if lags.Partial && timeutil.Sleep(ctx.Done(), health.SettleTime) { // a briefly loading coordinator is not a finding
 		lags, err = kctlmsg.GroupLags.Call(ctx, c.preferController(s), q)
 	}
 	s.Groups, s.UnsureGroups = lags.Progress, lags.Unsure

@@ -17,16 +17,16 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// FindHangingTxns finds the hanging transactions in partitions. With an error, it still returns those that
-// it is sure of. Karst's leaders search their own partitions. Apache Kafka cannot, and no broker
-// does so for a user who may not describe the cluster; in those cases Hanging searches with Kafka's
-// requests.
+// FindHangingTxns finds the hanging transactions in the topics' partitions. If it returns an error,
+// it still returns the transactions that are certain to hang. Karst's leaders search their own
+// partitions. Apache Kafka cannot, and no broker does so for a user who may not describe the
+// cluster; in those cases the client searches with Kafka's standard requests.
 func (c Client) FindHangingTxns(ctx context.Context, topics kadm.TopicDetails) ([]kctlmsg.OpenTxn, error) {
 	first, err := c.searchHangingOnce(ctx, topics)
 	if len(first) == 0 {
 		return nil, err
 	}
-	if !timeutil.Sleep(ctx.Done(), health.SettleTime) { // after a start, a coordinator writes lost markers again
+	if !timeutil.Sleep(ctx.Done(), health.SettleTime) { // after startup, a coordinator rewrites lost markers
 		return first, err
 	}
 	second, err := c.searchHangingOnce(ctx, topics)
@@ -59,8 +59,8 @@ func addToLeader(led map[int32]kadm.TopicsSet, leader int32, topic string, parti
 	led[leader] = set
 }
 
-// gatherHanging adds the hanging transactions to a snapshot. It leaves out the partitions without a
-// leader that answers, because other findings report those.
+// gatherHanging adds the hanging transactions to a snapshot. It skips the partitions without a
+// responsive leader, because other findings report those.
 func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
 	led := map[int32]kadm.TopicsSet{}
 	ids := slices.DeleteFunc(responsiveBrokers(s), func(id int32) bool {
@@ -78,7 +78,7 @@ func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
 	var err error
 	if s.Hanging, err = c.findRemainingHanging(ctx, led, s.Logs); err != nil {
 		gap := GapOf(health.HangingTxnsGap, err)
-		gap.Names = []health.Resource{{Type: acl.Topic}} // the error may name any
+		gap.Names = []health.Resource{{Type: acl.Topic}} // the error may mention any topic
 		s.Gaps = append(s.Gaps, gap)
 	}
 }
@@ -112,9 +112,9 @@ func (c Client) findRemainingHanging(ctx context.Context, led map[int32]kadm.Top
 // HangingSearch finds hanging transactions from outside the leaders (KIP-664). Its two sources are
 // functions, so that a caller inside a broker can read the metadata in place of the coordinators.
 type HangingSearch struct {
-	// Producers is as Client.Producers.
+	// Producers has the contract of Client.Producers.
 	Producers func(kadm.TopicsSet) ([]kadm.DescribedProducer, error)
-	// QueryCoordinators returns the transactions with their Coordinator set.
+	// QueryCoordinators returns the transactions with their Coordinator field set.
 	QueryCoordinators func([]kctlmsg.OpenTxn) ([]kctlmsg.OpenTxn, error)
 }
 
@@ -160,7 +160,7 @@ func (s HangingSearch) openTransactions(partitions kadm.TopicsSet) (open []kctlm
 	return open, err
 }
 
-// OpenTxnOf is the transaction that a producer has open in its partition.
+// OpenTxnOf returns the transaction that a producer has open in its partition.
 func OpenTxnOf(p kadm.DescribedProducer) kctlmsg.OpenTxn {
 	return kctlmsg.OpenTxn{
 		Topic: p.Topic, Partition: p.Partition, ProducerID: p.ProducerID, Epoch: p.ProducerEpoch,
@@ -183,8 +183,8 @@ func (c Client) Producers(ctx context.Context, partitions kadm.TopicsSet) ([]kad
 	return described.SortedProducers(), err
 }
 
-// probeID is a transactional id that nobody uses. A user who may describe this id is taken to have
-// the permission for all ids.
+// probeID is a transactional id that nobody uses. A user who may describe this id is assumed to
+// have the permission for all ids.
 const probeID = "kctl-find-hanging-probe"
 
 // queryCoordinators sets the Coordinator of each open transaction.

@@ -21,7 +21,7 @@ type AccessChange struct {
 	NewUsers, DeletedUsers []string
 }
 
-// ConfirmLockout makes ch ask for the word "lockout" if it leaves the cluster without an
+// ConfirmLockout makes ch prompt for the word "lockout" if it leaves the cluster without an
 // administrator, and returns the description of that lockout. An administrator is a principal with
 // Alter on the cluster, which is the permission to manage users and ACLs.
 //
@@ -81,7 +81,7 @@ func (c Client) findLockout(ctx context.Context, change AccessChange, self func(
 
 // configuredSuperUsers returns super.users of one broker, or nil if the caller may not read it.
 func (c Client) configuredSuperUsers(ctx context.Context) (principals []string) {
-	ids, _ := c.Brokers(ctx) // the change itself reports a cluster that does not answer
+	ids, _ := c.Brokers(ctx) // the change itself reports an unreachable cluster
 	if len(ids) == 0 {
 		return nil
 	}
@@ -93,7 +93,8 @@ func (c Client) configuredSuperUsers(ctx context.Context) (principals []string) 
 	return principals
 }
 
-// adminAccess has what decides who can manage users and ACLs before and after a change.
+// adminAccess holds the data that determines who can manage users and ACLs before and after a
+// change.
 type adminAccess struct {
 	AccessChange
 	acls       ACLs // of the cluster resource
@@ -102,9 +103,9 @@ type adminAccess struct {
 	methods    map[string][]string // how each principal can authenticate
 }
 
-// lockout describes the loss of the last administrator, or is empty. Brokers do not know for which
-// names certificates and tokens are issued, so a principal that has only those is named, but does not
-// prevent the question.
+// lockout describes the loss of the last administrator, or returns "". Brokers do not know for
+// which names certificates and tokens are issued, so a principal that has only those is mentioned,
+// but does not suppress the prompt.
 func (a adminAccess) lockout() string {
 	before, after := ACLReplacement{Have: a.acls, Add: a.Add, Remove: a.Remove}.sets()
 	candidates := slices.AppendSeq([]string{a.caller.Principal}, maps.Keys(a.methods))

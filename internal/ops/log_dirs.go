@@ -12,9 +12,9 @@ import (
 )
 
 // Directories returns a broker's log directories for kctlmsg.Disks, given its DescribeLogDirs
-// response. That response does not say which directories share a file system, so a broker with
-// several is also asked by Karst's own request. If that fails, the result comes from the response
-// alone.
+// response. That response does not show which directories share a file system, so a broker with
+// several directories is also sent Karst's own request. If that fails, the result is based on the
+// response alone.
 func (c Client) Directories(ctx context.Context, id int32, described *kmsg.DescribeLogDirsResponse,
 ) []kctlmsg.LogDir {
 	if len(described.Dirs) > 1 {
@@ -36,7 +36,7 @@ func (c Client) Directories(ctx context.Context, id int32, described *kmsg.Descr
 }
 
 // configuredDirs returns a broker's log directories in the order of DescribeLogDirs, but with the
-// paths of its log.dirs, which may be relative. It returns none if the broker does not tell.
+// paths of its log.dirs, which may be relative. It returns none if the broker does not report them.
 func (c Client) configuredDirs(ctx context.Context, id int32) []kctlmsg.LogDir {
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()

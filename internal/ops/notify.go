@@ -17,7 +17,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// TestMessage is what became of one broker's test message.
+// TestMessage is the outcome of one broker's test message to its webhook.
 type TestMessage struct {
 	Broker int32
 	Result string // delivered, failed or unknown
@@ -69,9 +69,9 @@ func (c Client) sendTestMessage(ctx context.Context, broker int32) (TestMessage,
 	return m, err
 }
 
-// AcceptFindingsChange adds entries to the accepted findings, or with undo removes them. The broker edits
-// the list, so that two people at once do not drop each other's entries. In a rolling upgrade, that
-// must be a broker which knows the setting.
+// AcceptFindingsChange adds entries to the list of accepted findings, or with undo removes them.
+// The broker edits the list, so that concurrent changes do not overwrite each other's entries.
+// During a rolling upgrade, the request must go to a broker that knows the setting.
 func (c Client) AcceptFindingsChange(entries []string, undo bool) Change {
 	a := Alteration{
 		Resource: Resource{Kind: kmsg.ConfigResourceTypeBroker}, Key: config.AcceptedFindings,
@@ -110,7 +110,7 @@ func (c Client) AcceptFindingsChange(entries []string, undo bool) Change {
 }
 
 // UnmatchedEntries returns those of the entries for a finding id that match no current finding,
-// which suggests a mistyped subject. It returns none if it cannot tell.
+// which suggests a mistyped subject. It returns none if the findings cannot be determined.
 func (c Client) UnmatchedEntries(ctx context.Context, id string, entries []string) []string {
 	checks := health.ChecksAcceptedAs(id)
 	if len(checks) == 0 { // only `kctl doctor` runs this check
@@ -136,7 +136,8 @@ func (c Client) UnmatchedEntries(ctx context.Context, id string, entries []strin
 	})
 }
 
-// brokerForAcceptedFindings returns a broker that has responded, preferably the controller.
+// brokerForAcceptedFindings returns a broker that has reported the accepted findings, preferably
+// the controller.
 func (c Client) brokerForAcceptedFindings(ctx context.Context) (found kctlmsg.Node, _ error) {
 	cluster, err := c.Survey(ctx)
 	if err != nil {

@@ -1,5 +1,20 @@
-// Package ops holds operations that take a client and return data. kctl, Kafka's tools and the
-// console parse their input, call an operation and show its result.
+// Package ops implements the administrative operations that kctl, its equivalents of Kafka's tools
+// and the web console share. Each front end parses its input, calls an operation and displays the
+// result. An operation reaches the cluster through a Client, with the permissions of one user, and
+// prints nothing.
+//
+// A read-only operation returns data. An operation that modifies the cluster returns a Change,
+// which a Runner executes: it shows what would be lost, prompts for approval, applies the change,
+// and waits until the effect is visible on every broker.
+//
+// The package also has the building blocks of such operations:
+//   - Chunks splits a request whose size grows with the cluster.
+//   - Optional fetches nonessential data without causing authorization errors.
+//   - Retry repeats a request during a failover.
+//   - Client.Survey and Client.Gather collect the input of the health checks.
+//
+// Subpackages have the operations on groups, partitions, records, mirrors, backups, schemas and
+// transactions. Package operr classifies their errors.
 package ops
 
 import (
@@ -9,25 +24,27 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// ResponseTimeout is how long one broker may take to answer a question. A suspended one never does.
+// ResponseTimeout is how long one broker may take to respond to a query. A suspended broker never
+// responds.
 const ResponseTimeout = 3 * time.Second
 
-// Client reaches a cluster as one user.
+// Client accesses a cluster as one user.
 type Client struct {
 	Kafka *kgo.Client
-	Admin *kadm.Client // on Kafka
+	Admin *kadm.Client // wraps Kafka
 	// Timeout is how long the caller waits for a whole operation. Retries take a part of it.
 	Timeout time.Duration
-	// Seeds are the bootstrap addresses that the user gave. It is nil if the seeds of the client
-	// Kafka are not addresses that brokers advertise.
+	// Seeds are the bootstrap addresses that the user specified. It is nil if the seed brokers of
+	// the field Kafka are not addresses that brokers advertise.
 	Seeds []string
-	// ClusterLabel names the cluster in a question to the user.
+	// ClusterLabel identifies the cluster in prompts.
 	ClusterLabel string
-	// Derive makes another client of the same user, with more options. The caller closes it.
+	// Derive creates another client for the same user, with additional options. The caller closes
+	// it.
 	Derive func(...kgo.Opt) (*kgo.Client, error)
-	// Now is the time that ages and relative times count from.
+	// Now returns the reference time for ages and relative times.
 	Now func() time.Time
-	// Warn receives what the user should know although the operation succeeds.
+	// Warn reports something that the user should know although the operation succeeds.
 	Warn func(format string, args ...any)
 
 	optional bool // see Optionally

@@ -13,23 +13,24 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Optional returns a receiver for questions that an operation can do without, such as the sizes in
-// a list of topics. It first asks for the user's authorized operations (KIP-430), and refuses a
-// forbidden question itself. So the audit log has only refusals of what a person has tried. A mark
-// on the request would save the round trip, but any client could hide its refusals with that.
+// Optional returns a requestor for data that an operation can do without, such as the sizes in a
+// list of topics. It first fetches the user's authorized operations (KIP-430), and fails a
+// forbidden request without sending it. The audit log thus contains only denials of what the user
+// has actually attempted. A flag in the request would save the round trip, but any client could use
+// it to hide its denials.
 //
-// It is for DescribeConfigs, DescribeClientQuotas, and all requests that need Describe on the
-// cluster, or needed it in the previous release.
+// It supports DescribeConfigs, DescribeClientQuotas, and all requests that require Describe on the
+// cluster, or required it in the previous release.
 func Optional(to kmsg.Requestor) kmsg.Requestor { return optional{to} }
 
-// Optionally returns a client for a caller that can do without the result of an operation which
-// other callers need.
+// Optionally returns a client that sends its queries through Optional. It is for a caller that can
+// do without the result of an operation which other callers need.
 func (c Client) Optionally() Client {
 	c.optional = true
 	return c
 }
 
-// RequestorFor returns the receiver for the questions of such an operation.
+// RequestorFor returns Optional(to) if c comes from Optionally, and otherwise to itself.
 func (c Client) RequestorFor(to kmsg.Requestor) kmsg.Requestor {
 	if c.optional {
 		return Optional(to)
@@ -55,8 +56,8 @@ func (o optional) Request(ctx context.Context, req kmsg.Request) (kmsg.Response,
 }
 
 // needsCluster reports whether the broker requires a permission on the cluster for a request. Some
-// requests require one only in 0.8.0, which does not support DescribeTopics. Their receiver must suit
-// apiKeys.
+// requests require one only in 0.8.0, which does not support DescribeTopics. For those, o.to must
+// be a valid argument of apiKeys.
 func (o optional) needsCluster(ctx context.Context, key int16) bool {
 	switch key {
 	case kctlmsg.DescribeGroups.Key(), kctlmsg.GroupLags.Key(), kctlmsg.DescribeProducerStats.Key():
@@ -66,7 +67,8 @@ func (o optional) needsCluster(ctx context.Context, key int16) bool {
 	return true
 }
 
-// describeConfigs asks about the permitted resources, and answers for the others as a broker would.
+// describeConfigs requests the permitted resources, and adds the authorization errors that a broker
+// would return for the others.
 func (o optional) describeConfigs(ctx context.Context, req kmsg.DescribeConfigsRequest) (kmsg.Response, error) {
 	names, forbidden := map[acl.ResourceType][]string{}, map[acl.ResourceType]map[string]bool{}
 	for _, r := range req.Resources {
@@ -97,7 +99,8 @@ func (o optional) describeConfigs(ctx context.Context, req kmsg.DescribeConfigsR
 	return resp, nil
 }
 
-// aclResourceOfConfig returns the resource whose ACLs guard some settings, and the code of a refusal.
+// aclResourceOfConfig returns the ACL resource that protects a config resource, and the error code
+// for a denial.
 func aclResourceOfConfig(r kmsg.DescribeConfigsRequestResource) (_ acl.ResourceType, name string, code int16) {
 	switch r.ResourceType {
 	case kmsg.ConfigResourceTypeTopic:
@@ -108,9 +111,10 @@ func aclResourceOfConfig(r kmsg.DescribeConfigsRequestResource) (_ acl.ResourceT
 	return acl.Cluster, acl.ClusterName, kerr.ClusterAuthorizationFailed.Code
 }
 
-// Forbidden returns the resources on which the user is known to lack a permission. They are the
-// cluster, or topics or groups that the user may describe. If a broker does not tell, nothing is
-// forbidden. Without Describe on the cluster, brokers show no other permission on it either.
+// Forbidden returns the resources on which the user is known not to have a permission. It can check
+// the cluster, and topics or groups that the user may describe. If the broker does not report the
+// authorized operations, nothing counts as forbidden. Without Describe on the cluster, brokers
+// report no other permission on the cluster either.
 func Forbidden(ctx context.Context, to kmsg.Requestor, op acl.Operation, t acl.ResourceType, names ...string,
 ) map[string]bool {
 	forbidden := map[string]bool{}
@@ -160,8 +164,9 @@ func MissingPermission(op acl.Operation, t acl.ResourceType) error {
 }
 
 // DropHiddenGroups removes the groups that the user is known not to be allowed to describe, and
-// returns their names. Describe on the cluster lists all groups. Asking about one of these is
-// already a refusal, but such a user may read the ACLs.
+// returns their names. A user with Describe on the cluster can list all groups. Querying such a
+// group would already be logged as a denial, so the function evaluates the ACLs instead, which that
+// user may read.
 func (c Client) DropHiddenGroups(ctx context.Context, listed kadm.ListedGroups) (hidden []string) {
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()

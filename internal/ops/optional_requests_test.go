@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// brokerWithPermissions is a broker that shows these authorized operations on the cluster.
+// brokerWithPermissions is a fake broker that reports these authorized operations on the cluster.
 type brokerWithPermissions int32
 
 func (p brokerWithPermissions) Request(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
@@ -31,7 +31,7 @@ func TestOptionalRequestIsSentUnlessForbidden(t *testing.T) {
 	}
 }
 
-// brokerWithAPIs is a broker that supports these requests, and grants nothing on the cluster.
+// brokerWithAPIs is a fake broker that supports these API keys, and grants nothing on the cluster.
 type brokerWithAPIs []int16
 
 func (s brokerWithAPIs) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {

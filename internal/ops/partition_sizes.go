@@ -22,8 +22,9 @@ type Sizes struct {
 	Partial map[string]bool
 }
 
-// LeaderSizes asks each live broker how large the replicas are that it leads. Kafka's DescribeLogDirs
-// requires Describe on the cluster, so other users send Karst's DescribeTopics instead.
+// LeaderSizes asks each live broker for the sizes of the replicas that it leads. Kafka's
+// DescribeLogDirs requires Describe on the cluster, so other users send Karst's DescribeTopics
+// instead.
 func LeaderSizes(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic) (sizes Sizes) {
 	if len(topics) == 0 { // an empty set would ask for all partitions
 		return sizes

@@ -44,8 +44,8 @@ const (
 type Position struct {
 	Kind       positionKind
 	N          int64           // AtOffset, beforeEnd, AfterStart
-	repeated   []int32         // partitions of which an earlier offset is left out
-	time       string          // atTime; read when it is resolved, since it may be "-2h"
+	repeated   []int32         // partitions that were given several offsets; the last one counts
+	time       string          // atTime; parsed in Resolve, since it may be relative, like "-2h"
 	partitions map[int32]int64 // PerPartition; the others are left out
 }
 
@@ -100,8 +100,8 @@ func ParsePosition(s string) (Position, error) {
 	return Position{Kind: AtOffset, N: n}, nil
 }
 
-// TimePosition writes a time as ParsePosition reads it. Milliseconds would not do, because a few of
-// their numbers look like dates and are refused.
+// TimePosition formats a time for ParsePosition. It does not use milliseconds, because a few such
+// numbers look like dates and are rejected.
 func TimePosition(t time.Time) string { return "@" + humanize.Timestamp(max(0, t.UnixMilli())) }
 
 // PartitionLog holds a partition's current start and end offsets.
@@ -136,7 +136,8 @@ func retryFailover(ctx context.Context, timeout time.Duration, ask func() error)
 	return Retry{Retriable: changing, Backoff: 20 * time.Millisecond, maxBackoff: 250 * time.Millisecond, Timeout: timeout}.Do(ctx, ask)
 }
 
-// IsBrokerLost reports whether a request failed because its broker is gone. The metadata lists a killed broker for a moment.
+// IsBrokerLost reports whether a request failed because its broker is unreachable. The metadata
+// still lists a killed broker for a moment.
 func IsBrokerLost(err error) bool {
 	if errors.As(err, new(*net.DNSError)) {
 		return false // a wrong advertised name, which waiting does not fix
@@ -234,13 +235,14 @@ func (c Client) Resolve(ctx context.Context, p Position, logs []PartitionLog) (m
 	return out, nil
 }
 
-// offsetsAt asks for the first offset at or after a time; a partition without one answers with its end.
+// offsetsAt returns each partition's first offset at or after a time, or its end offset if it has
+// no such record.
 func (c Client) offsetsAt(ctx context.Context, text string, logs []PartitionLog) (map[TopicPartition]int64, error) {
 	at, err := timeparse.Time(text, c.Now())
 	if err != nil {
 		return nil, operr.Invalidf("%s", err)
 	}
-	ms := max(0, at.UnixMilli()) // negative numbers ask for the end, the start and the like
+	ms := max(0, at.UnixMilli()) // negative timestamps request special offsets, such as the end
 	if timeparse.MayBeSecondsOrYear(text) {
 		c.Warn(timeparse.WrongUnitWarning, "@"+text)
 	}
@@ -279,8 +281,8 @@ func (c Client) OffsetsAfter(ctx context.Context, ms int64, topics []string) (ka
 	}, topics)
 }
 
-// SelectPartitions returns the logs of the wanted partitions, or all logs if wanted is nil. A partition
-// that no topic has is an error.
+// SelectPartitions returns the logs of the wanted partitions, or all logs if wanted is nil. It
+// fails if a wanted partition exists in none of the topics.
 func SelectPartitions(logs []PartitionLog, wanted []int32) ([]PartitionLog, error) {
 	if wanted == nil {
 		return logs, nil
@@ -295,7 +297,7 @@ func SelectPartitions(logs []PartitionLog, wanted []int32) ([]PartitionLog, erro
 }
 
 // MaxTimestamps returns the largest timestamp of each partition (KIP-734). Partitions whose broker
-// does not answer are missing from the result.
+// does not respond are missing from the result.
 func (c Client) MaxTimestamps(ctx context.Context, topics ...string) map[TopicPartition]int64 {
 	out := map[TopicPartition]int64{}
 	listed, err := InChunks(ctx, c.Admin.ListMaxTimestampOffsets, topics)

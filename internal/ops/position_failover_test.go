@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/ops/operr"
 )
 
-// A change of leaders is waited for, but not for ever, and nothing else is.
+// Errors of a leader change are retried until the timeout. Other errors are not retried.
 func TestRequestsAreRetriedDuringALeaderChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked := 0

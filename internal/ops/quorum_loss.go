@@ -18,9 +18,9 @@ import (
 // alive.
 const quorumCheckInterval = time.Second
 
-// UnlessQuorumLost calls ask, and cancels it once most voters are gone. Their partitions then get
-// no new leaders, so ask would wait for its timeout. The parameter what is the start of the error's
-// text, such as "the transactions are".
+// UnlessQuorumLost calls ask, and cancels it once a majority of the voters is unavailable. Their
+// partitions then get no new leaders, so ask would wait for its timeout. The parameter what is the
+// beginning of the error's text, such as "the transactions are".
 func UnlessQuorumLost(ctx context.Context, c Client, what string, ask func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -30,7 +30,7 @@ func UnlessQuorumLost(ctx context.Context, c Client, what string, ask func(conte
 		for timeutil.Sleep(ctx.Done(), quorumCheckInterval) {
 			sn, err := c.Optionally().Survey(ctx)
 			if err != nil || ctx.Err() != nil {
-				return // Apache Kafka, or the user may not ask
+				return // Apache Kafka, or permission denied
 			}
 			if voters := len(sn.Voters()); sn.Controller < 0 && voters > 0 && 2*sn.LiveVoters() <= voters {
 				lost <- &operr.Error{
@@ -50,9 +50,9 @@ func UnlessQuorumLost(ctx context.Context, c Client, what string, ask func(conte
 	return err
 }
 
-// StaleWarning returns a warning if the brokers' metadata may be out of date, because the cluster has no
-// controller. It returns "" if the seeds know a controller, or if none answers. It needs no
-// permission, and costs one small request to each seed while all is well.
+// StaleWarning returns a warning if the brokers' metadata may be out of date because the cluster
+// has no controller. It returns "" if the seed brokers know a controller, or if none responds. It
+// needs no permission, and in a healthy cluster costs one small request to each seed.
 func (c Client) StaleWarning(ctx context.Context) string {
 	brief, cancel := context.WithTimeout(ctx, quorumCheckInterval)
 	defer cancel()
@@ -61,14 +61,14 @@ func (c Client) StaleWarning(ctx context.Context) string {
 		return ""
 	}
 	sn, err := c.Optionally().Survey(ctx)
-	if err != nil || sn.Controller >= 0 { // the user may not ask, or that seed is cut off from the others
+	if err != nil || sn.Controller >= 0 { // permission denied, or that seed is cut off from the others
 		return "a broker cannot reach a controller, so its information may be stale and it cannot make changes"
 	}
 	return sn.StaleWarning()
 }
 
-// DetectSplit asks each seed for its cluster id, and returns nil if they agree. It needs no permission,
-// and works with Apache Kafka too.
+// DetectSplit asks each seed broker for its cluster id, and returns nil if they agree. It needs no
+// permission, and works with Apache Kafka too.
 func (c Client) DetectSplit(ctx context.Context) health.SplitCluster {
 	if len(c.Seeds) < 2 {
 		return nil
@@ -87,8 +87,8 @@ func (c Client) DetectSplit(ctx context.Context) health.SplitCluster {
 	return health.DetectSplit(contacts)
 }
 
-// askSeeds returns each seed's metadata without topics; nil for one that did not answer. A
-// suspended seed delays it by stragglerTimeout.
+// askSeeds returns each seed broker's metadata without topics, or nil for one that did not respond.
+// A suspended seed delays it by stragglerTimeout.
 func askSeeds(ctx context.Context, cl *kgo.Client) []*kmsg.MetadataResponse {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

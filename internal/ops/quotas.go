@@ -19,7 +19,7 @@ type QuotaEntity map[string]*string
 // QuotaEntityTypes lists the entity types in the order in which they are shown.
 var QuotaEntityTypes = []string{"user", "client-id", "ip"}
 
-// Set names one part of the entity. A user can be given as NAME or as User:NAME.
+// Set sets the name for one entity type. A user can be given as NAME or as User:NAME.
 func (e QuotaEntity) Set(entityType, name string) {
 	if entityType == "user" {
 		name = strings.TrimPrefix(name, "User:")
@@ -39,7 +39,7 @@ func (e QuotaEntity) Parts() (parts []string) {
 	return parts
 }
 
-// Quota is the limits of one entity, by Kafka's keys.
+// Quota holds the limits of one entity, by Kafka's quota keys.
 type Quota struct {
 	Entity QuotaEntity
 	Values map[string]float64
@@ -119,7 +119,7 @@ func (c Client) WaitForQuota(ctx context.Context, q Quota) error {
 	})
 }
 
-// Caveat says why a limit will not do what it seems to, or is empty.
+// Caveat explains why a limit will not have the expected effect, or returns "".
 func (q Quota) Caveat() string {
 	user := q.Entity["user"]
 	for _, limit := range q.Values {
@@ -131,7 +131,7 @@ func (q Quota) Caveat() string {
 	return ""
 }
 
-// QuotaChange is AlterQuota with its confirmation.
+// QuotaChange returns AlterQuota as a Change that is confirmed with WaitForQuota.
 func (c Client) QuotaChange(q Quota) Change {
 	if caveat := q.Caveat(); caveat != "" {
 		c.Warn("%s", caveat)

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// Rate is a limit in records or in bytes; zero is none.
+// Rate is a rate limit in records or in bytes. The zero value means no limit.
 type Rate struct{ RecordsPerSecond, BytesPerSecond float64 }
 
 // ParseRate reads "100/s", "600/m", "10MiB/s" or "max".

@@ -10,7 +10,7 @@ import (
 // Retry repeats a request with exponential backoff.
 type Retry struct {
 	Retriable           func(error) bool
-	Backoff, maxBackoff time.Duration // the first pause; each is twice the one before, up to maxBackoff
+	Backoff, maxBackoff time.Duration // the first delay, which doubles after each attempt up to maxBackoff
 	Timeout             time.Duration // 0: until the context ends
 }
 

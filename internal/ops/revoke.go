@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// ErrCannotRevoke means that no broker has the request: they are Apache Kafka.
+// ErrCannotRevoke means that no broker supports the Revoke request, as with Apache Kafka.
 var ErrCannotRevoke = errors.New("no broker in this cluster supports closing a user's connections")
 
 // Revocation is a stored revocation, with the brokers that have not confirmed it.
@@ -30,10 +30,10 @@ func (c Client) Revoke(ctx context.Context, q kctlmsg.RevokeRequest) (Revocation
 	return Revocation{resp}, err
 }
 
-// Complete reports whether no broker can still serve the principal's old logins.
+// Complete reports whether no broker can still serve the principal's existing sessions.
 func (r Revocation) Complete() bool { return len(r.Unreachable) == 0 }
 
-// Warning names the brokers that have not confirmed, in sentences; "" if all have.
+// Warning describes the brokers that have not confirmed the revocation, or returns "" if all have.
 func (r Revocation) Warning() string {
 	var remarks []string
 	for _, group := range []struct {

@@ -9,8 +9,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// FreedBytes returns what the leaders' disks gain if the partitions of a topic start at the given
-// offsets. known is false unless the leaders of all those partitions describe their segments.
+// FreedBytes returns the disk space that the leaders reclaim if the partitions of a topic are
+// trimmed to the given start offsets. known is false unless the leaders of all those partitions
+// describe their segments.
 func FreedBytes(ctx context.Context, c Client, topic string, starts map[int32]int64) (freed int64, known bool) {
 	logs := LeaderSegments(ctx, c, topic, func(partition int32) bool { _, ok := starts[partition]; return ok })
 	for partition, l := range logs {
@@ -49,8 +50,8 @@ func LeaderSegments(ctx context.Context, c Client, topic string, wanted func(par
 	return logs
 }
 
-// gatherLargest fetches what the advice for nearly full disks needs. A failure is no health.DataGap:
-// the findings stand, with general advice.
+// gatherLargest fetches the largest logs of nearly full disks, which the advice for those disks
+// needs. A failure is not a health.DataGap: the findings remain valid, with generic advice.
 func gatherLargest(ctx context.Context, c Client, s *health.Snapshot, checks []health.Check) {
 	disks := health.LowSpaceDisks(s, checks)
 	if len(disks) == 0 {
@@ -67,7 +68,7 @@ func gatherLargest(ctx context.Context, c Client, s *health.Snapshot, checks []h
 	if len(s.Live) == 0 && c.gatherTopics(ctx, &more) == nil {
 		s.Topics = more.Topics
 	}
-	if len(s.Logs) == 0 { // they tell of stray logs, and of defaults in which the brokers differ
+	if len(s.Logs) == 0 { // they report stray logs, and defaults that differ between brokers
 		c.gatherLogs(ctx, &more)
 		s.Logs = more.Logs
 	}

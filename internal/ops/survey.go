@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// stragglerTimeout is how long after the last answer a survey still waits for fenced brokers.
+// stragglerTimeout is how long after the last response a survey still waits for fenced brokers.
 const stragglerTimeout = 300 * time.Millisecond
 
 // NoResponseError means that no broker described the cluster. Apache Kafka never does.
@@ -26,9 +26,10 @@ func (e *NoResponseError) Error() string {
 
 func (e *NoResponseError) Unwrap() []error { return e.Causes }
 
-// Survey asks all brokers at once and keeps the newest description of the cluster. A silent broker
-// delays it until the cluster has fenced that broker, and by ResponseTimeout at most. If several
-// clusters answer, it describes that of the first seed, and sets Split.
+// Survey asks all brokers concurrently to describe themselves and the cluster, and keeps the newest
+// description of the cluster. An unresponsive broker delays it until the cluster has fenced that
+// broker, and by at most ResponseTimeout. If brokers of several clusters respond, the result
+// describes the cluster of the first seed broker, and has its Split field set.
 func (c Client) Survey(ctx context.Context) (health.Cluster, error) {
 	sv := &survey{c: c, responses: make(chan surveyResponse)}
 	defer sv.close()
@@ -51,7 +52,7 @@ func (c Client) Survey(ctx context.Context) (health.Cluster, error) {
 type survey struct {
 	c         Client
 	sn        health.Cluster
-	source    target           // the broker whose answer is in sn.Cluster
+	source    target           // the broker whose response is in sn.Cluster
 	asked     []string         // addresses, the seeds first
 	got       []surveyResponse // without errors, in the order of asked
 	clients   []*kgo.Client
@@ -60,7 +61,8 @@ type survey struct {
 	errs      []error
 }
 
-// target is a broker that is asked. addr is empty for a seed that has no advertised address.
+// target is a broker that the survey queries. addr is empty for a seed that has no advertised
+// address.
 type target struct {
 	broker *kgo.Broker
 	addr   string
@@ -73,8 +75,8 @@ type surveyResponse struct {
 	err     error
 }
 
-// askSeeds also asks the seeds that the client has left out, because they were slow or belong to
-// another cluster.
+// askSeeds queries all seed brokers, including those that the client has dropped because they were
+// slow or belong to another cluster.
 func (sv *survey) askSeeds(ctx context.Context) error {
 	seeds := sv.c.Kafka.SeedBrokers()
 	if len(sv.c.Seeds) == 0 {
@@ -109,7 +111,7 @@ func (sv *survey) askOnce(ctx context.Context, addr string) error {
 
 func (sv *survey) ask(ctx context.Context, to target) {
 	sv.pending++
-	go func() { // collect or close receives the answer
+	go func() { // collectResponses or close receives the response
 		ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 		defer cancel()
 		a := surveyResponse{from: to}
@@ -139,15 +141,15 @@ func (sv *survey) collectResponses(ctx context.Context) error {
 				return nil
 			}
 			if time.Since(began) < ResponseTimeout {
-				sv.ask(ctx, sv.source) // the silent brokers may be fenced by now
+				sv.ask(ctx, sv.source) // the unresponsive brokers may be fenced by now
 			}
 		}
 	}
 	return nil
 }
 
-// addResponse records a broker's answer, and asks those brokers in the answer that have not been
-// asked yet.
+// addResponse records a broker's response, and queries the brokers in it that have not been queried
+// yet.
 func (sv *survey) addResponse(ctx context.Context, a surveyResponse) error {
 	sv.got = append(slices.DeleteFunc(sv.got, func(old surveyResponse) bool {
 		return old.from == a.from && a.cluster.ClusterID != ""
@@ -167,9 +169,9 @@ func (sv *survey) addResponse(ctx context.Context, a surveyResponse) error {
 	return nil
 }
 
-// mergeResponses builds the result from the answers of the first seed's cluster. Brokers of other
-// clusters use the same ids, and must not be mistaken for its members. The answer of a broker that
-// was too busy has no cluster id.
+// mergeResponses builds the result from the responses of the first seed's cluster. Brokers of other
+// clusters use the same ids, and must not be mistaken for its members. The response of a broker
+// that was too busy has no cluster id.
 func (sv *survey) mergeResponses() {
 	sv.sn = health.Cluster{Nodes: map[int32]kctlmsg.Node{}}
 	var contacts []health.ContactedBroker

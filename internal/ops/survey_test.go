@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Broker 2 is suspended: it neither answers nor refuses.
+// Broker 2 is suspended: it accepts connections, but never responds.
 func TestSurveyDoesNotWaitForAFencedBroker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sv := &survey{asked: []string{"a", "b"}, responses: make(chan surveyResponse, 1), pending: 2}
@@ -25,7 +25,7 @@ func TestSurveyDoesNotWaitForAFencedBroker(t *testing.T) {
 	})
 }
 
-// The second seed answers first, with the same broker id and a higher term.
+// The second seed responds first, with the same broker id and a higher term.
 func TestSurveyDescribesTheClusterOfTheFirstSeed(t *testing.T) {
 	sv := &survey{asked: []string{"a", "b"}}
 	for _, a := range []surveyResponse{

@@ -41,7 +41,8 @@ func (c Client) Brokers(ctx context.Context) ([]int32, error) {
 	return ids, nil
 }
 
-// Topics asks for the named topics, or for all when there are no names, sorted. A missing name is an error.
+// Topics returns the metadata of the named topics, or of all topics if there are no names, sorted
+// by name. It fails if a named topic does not exist.
 func (c Client) Topics(ctx context.Context, names []string, internal bool) ([]kmsg.MetadataResponseTopic, error) {
 	resp, err := c.Metadata(ctx, names)
 	if err != nil {
@@ -81,7 +82,7 @@ func MetadataRequest(names []string) *kmsg.MetadataRequest {
 	return req
 }
 
-// TopicID writes an id as Kafka does.
+// TopicID formats a topic id as Kafka does.
 func TopicID(id [16]byte) string { return base64.RawURLEncoding.EncodeToString(id[:]) }
 
 func MissingTopic(name string) error { return operr.Wrap("topic "+name, kerr.UnknownTopicOrPartition) }

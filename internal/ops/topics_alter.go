@@ -11,14 +11,14 @@ import (
 	"github.com/karstlog/karst/internal/ops/operr"
 )
 
-// TopicOutcome is the controller's answer for one topic of a request.
+// TopicOutcome is the controller's result for one topic of a request.
 type TopicOutcome struct {
 	Topic   string
 	Err     error
 	Created kmsg.CreateTopicsResponseTopic // only from CreateTopics
 }
 
-// Failure is Err with the topic's name in front, or nil.
+// Failure returns Err prefixed with the topic's name, or nil.
 func (o TopicOutcome) Failure() error { return operr.Wrap("topic "+o.Topic, o.Err) }
 
 // CreateTopics returns an outcome for each topic, or the error of the whole request. With dry, the
@@ -46,8 +46,8 @@ func settingsOf(topics ...kmsg.CreateTopicsRequestTopic) (settings []Alteration)
 	return settings
 }
 
-// alterInChunks stops at the first request that fails. If earlier ones have changed something, the
-// failure becomes the outcome of the remaining topics.
+// alterInChunks stops at the first request that fails. If it is not the first request, earlier ones
+// have already changed something, so the failure becomes the outcome of the remaining topics.
 func alterInChunks[T any](chunks [][]T, name func(T) string, send func([]T) ([]TopicOutcome, error),
 ) (all []TopicOutcome, _ error) {
 	for i, some := range chunks {
@@ -113,8 +113,8 @@ func (c Client) DeleteTopics(ctx context.Context, names ...string) ([]TopicOutco
 	return c.deleteByID(ctx, names, nil)
 }
 
-// deleteByID deletes a topic by its id if ids has one, so that a newer topic of the same name
-// is safe.
+// deleteByID deletes each topic by its id if ids has one, and otherwise by name. The id protects a
+// newer topic of the same name.
 func (c Client) deleteByID(ctx context.Context, names []string, ids map[string][16]byte,
 ) ([]TopicOutcome, error) {
 	return alterInChunks(Chunks(names, NameSize), func(name string) string { return name },

@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/internal/ops/operr"
 )
 
-// The changes of this file act on several topics, of which the brokers may refuse some. Their
-// function judge gets the outcome of each, also in a dry run, and returns its error, as
-// TopicOutcome.Failure does.
+// The changes in this file act on several topics, of which the brokers may reject some. Their
+// callback onOutcome receives the outcome of each topic, also in a dry run, and returns its error,
+// as TopicOutcome.Failure does.
 
 // TopicCreation creates topics, and waits for them with WaitForNewTopics.
 func (c Client) TopicCreation(topics []kmsg.CreateTopicsRequestTopic, onOutcome func(TopicOutcome) error) Change {
@@ -24,7 +24,7 @@ func (c Client) TopicCreation(topics []kmsg.CreateTopicsRequestTopic, onOutcome 
 	}, c.WaitForNewTopics)
 }
 
-// PartitionAddition adds partitions.
+// PartitionAddition returns the change that adds partitions to topics.
 func (c Client) PartitionAddition(topics []kmsg.CreatePartitionsRequestTopic, onOutcome func(TopicOutcome) error) Change {
 	return topicChange(onOutcome, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
 		outcomes, err := c.AddPartitions(ctx, dry, topics...)
@@ -42,8 +42,8 @@ func (c Client) PartitionAddition(topics []kmsg.CreatePartitionsRequestTopic, on
 	})
 }
 
-// TopicDeletion has the steps of configops.Deletion, which also knows what is lost. undeletable
-// returns the result of Undeletable for the topics.
+// TopicDeletion returns the steps of a topic deletion; configops.Deletion adds the losses.
+// undeletable returns the result of Undeletable for the topics.
 func (c Client) TopicDeletion(topics []kmsg.MetadataResponseTopic, undeletable func() ([]TopicOutcome, error),
 	onOutcome func(TopicOutcome) error,
 ) Change {

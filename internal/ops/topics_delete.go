@@ -14,8 +14,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// WithoutInternal leaves out the topics that a pattern must not delete: the brokers' own topics,
-// and the usual topic of a schema registry, even if it belongs to another one.
+// WithoutInternal removes the topics that a deletion by pattern must not include: internal topics,
+// the topic of Karst's schema registry, and the default topic of a schema registry even if another
+// registry uses it.
 func WithoutInternal(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic,
 ) ([]kmsg.MetadataResponseTopic, error) {
 	owned, err := c.TopicValues(ctx, config.RegistryOwner, namesOf(topics)...)
@@ -24,8 +25,9 @@ func WithoutInternal(ctx context.Context, c Client, topics []kmsg.MetadataRespon
 	}), err
 }
 
-// Undeletable returns the outcomes of the topics that brokers will not delete. It stands in
-// for a dry run, which DeleteTopics lacks. Settings that the user may not see count as harmless.
+// Undeletable returns the outcomes of the topics that brokers will not delete. It emulates a dry
+// run, which DeleteTopics does not support. Settings that the user may not see are assumed to allow
+// the deletion.
 func Undeletable(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic) ([]TopicOutcome, error) {
 	owned, err := c.TopicValues(ctx, config.RegistryOwner, namesOf(topics)...)
 	if err != nil {
@@ -54,8 +56,8 @@ func Undeletable(ctx context.Context, c Client, topics []kmsg.MetadataResponseTo
 	return rejected, nil
 }
 
-// checkDeletion is Change.Precheck for topics. Unlike a dry run, which a reviewer with read-only access
-// may use, it also requires the permission.
+// checkDeletion is Change.Precheck for a topic deletion. Unlike a dry run, which a reviewer with
+// read-only access may use, it also requires the Delete permission.
 func (c Client) checkDeletion(ctx context.Context, topics []kmsg.MetadataResponseTopic, undeletable []TopicOutcome,
 ) error {
 	rejections := map[string]error{}

@@ -36,8 +36,9 @@ func (c Client) TopicValues(ctx context.Context, setting string, topics ...strin
 	return values, nil
 }
 
-// Protection asks which of the topics are protected. It is for the requests that have no dry run or
-// no error message. A topic counts as unprotected if the brokers do not tell, also after an error.
+// Protection determines which of the topics are protected. It is for the requests that have no dry
+// run or no error message. A topic counts as unprotected if the brokers do not report the setting,
+// also after an error.
 func (c Client) Protection(ctx context.Context, topics ...string) (controller.TopicProtection, error) {
 	values, err := c.TopicValues(ctx, config.ProtectedTopics, topics...)
 	return func(topic string) bool { return values[topic] == "true" }, err

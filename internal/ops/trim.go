@@ -13,12 +13,12 @@ import (
 
 // TrimResult is the outcome of DeleteRecords for one partition.
 type TrimResult struct {
-	Start int64 // the first offset that is left
+	Start int64 // the new log start offset
 	Err   error
 }
 
-// DeleteRecords deletes the records before the offsets. Every partition has an outcome, also when
-// the error says that a request failed.
+// DeleteRecords deletes the records before the offsets. Every partition has an outcome, even if a
+// request failed and an error is returned.
 func (c Client) DeleteRecords(ctx context.Context, before kadm.Offsets) (map[TopicPartition]TrimResult, error) {
 	resp, err := PartitionsInChunks(ctx, func(ctx context.Context, topics kadm.TopicsSet) (kadm.DeleteRecordsResponses, error) {
 		chunk := kadm.Offsets{}
@@ -35,8 +35,8 @@ func (c Client) DeleteRecords(ctx context.Context, before kadm.Offsets) (map[Top
 	return out, err
 }
 
-// LogsFor is Logs for the partitions of a topic that a position names, so that another partition
-// may lack its leader.
+// LogsFor is Logs for only those partitions of a topic that a position names, so that it succeeds
+// even if another partition has no leader.
 func (c Client) LogsFor(ctx context.Context, t kmsg.MetadataResponseTopic, p Position) (logs []PartitionLog, _ error) {
 	if p.Kind != PerPartition {
 		return c.Logs(ctx, []string{*t.Topic}, kgo.ReadUncommitted())

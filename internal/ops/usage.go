@@ -25,7 +25,7 @@ type Usage struct {
 	LastWrite time.Time
 	// FromTimestamp means that LastWrite is the largest record timestamp, which a producer chose.
 	FromTimestamp bool
-	// LastWriteMissing says why the last write is unknown, or is empty.
+	// LastWriteMissing is the reason why the last write is unknown, or "".
 	LastWriteMissing string
 	// GroupCount counts the groups that subscribe to the topic or have offsets in it. Groups lists
 	// them by name, if the query asked for that.
@@ -54,8 +54,8 @@ func (u *Usage) LastWriteText(now time.Time) string {
 // Ago formats an age. A negative age, which comes from another machine's clock, counts as 0.
 func Ago(age time.Duration) string { return humanize.Duration(max(0, age)) + " ago" }
 
-// KnownGroups returns the number of groups, which is a lower bound if some may be missing. A bound
-// of 0 proves nothing, so it returns -1 instead.
+// KnownGroups returns the number of groups, which is a lower bound if some may be missing. A lower
+// bound of 0 is meaningless, so it returns -1 instead.
 func (u *Usage) KnownGroups() int64 {
 	if u.GroupCount == 0 && len(u.GroupsMissing) > 0 {
 		return -1
@@ -83,7 +83,7 @@ func GroupText(g kctlmsg.TopicGroup) string {
 	return fmt.Sprintf("%s (%s, %s)", g.Group, g.Type, humanize.Count(g.Members, "member"))
 }
 
-// UnavailableReason says why a broker has not answered one of Karst's own requests.
+// UnavailableReason explains why one of Karst's own requests to a broker has failed.
 func UnavailableReason(broker int32, err error) string {
 	switch {
 	case operr.IsUnsupported(err):

@@ -68,8 +68,8 @@ func (c Client) alterUser(ctx context.Context, user string, deletions []kadm.Del
 	return operr.ItemError(found, operr.WithMessage(r.Err, r.ErrMessage), err)
 }
 
-// WaitForUser waits until every broker shows the iteration counts; 0 stands for a deleted credential.
-// A changed password alone is not visible.
+// WaitForUser waits until every broker shows the iteration counts; 0 stands for a deleted
+// credential. It cannot detect a change of the password alone.
 func (c Client) WaitForUser(ctx context.Context, user string, want Credentials) error {
 	return c.waitWhileAllowed(ctx, "the change to user "+user, func(b *kgo.Broker) (bool, error) {
 		users, err := describeUsers(ctx, b, user)

@@ -46,8 +46,8 @@ func MissingUser(name string) error {
 	}
 }
 
-// ForNewPassword returns the credentials that a new password gets: all that the user has, so that none
-// keeps the old password, or every mechanism for a new user.
+// ForNewPassword returns the credentials to store for a new password: all that the user has, so
+// that none keeps the old password, or every mechanism for a new user.
 func (have Credentials) ForNewPassword() Credentials {
 	want := Credentials{}
 	for _, m := range scram.Mechanisms {
@@ -58,7 +58,8 @@ func (have Credentials) ForNewPassword() Credentials {
 	return want
 }
 
-// each changes one credential after the other, and says how far it has come if one fails.
+// each changes the credentials one after the other. If one fails, the error reports which have
+// already changed.
 func (have Credentials) each(change func(scram.Mechanism) error) error {
 	mechanisms := slices.Sorted(maps.Keys(have))
 	for i, m := range mechanisms {
@@ -71,9 +72,9 @@ func (have Credentials) each(change func(scram.Mechanism) error) error {
 	return nil
 }
 
-// UserCreation is PasswordChange for a user who must not have credentials yet. ACLs outlive their
-// user, so a person is first shown those that the name already has. A script is only warned, because
-// it may create ACLs before users on purpose.
+// UserCreation is PasswordChange for a user who must not have credentials yet. ACLs remain when
+// their user is deleted, so an interactive user is first prompted with the ACLs that the name
+// already has. A script only gets a warning, because it may create ACLs before users on purpose.
 func (c Client) UserCreation(user string, have, want Credentials, password func() (string, error)) (Change, error) {
 	if len(have) > 0 {
 		return Change{}, &operr.Error{
@@ -114,7 +115,7 @@ func (a ACLs) InheritedBy(user string) (lines []string) {
 }
 
 // PasswordChange stores a user's credentials. A dry run does not call password. That function may
-// ask a person, so the timeout begins when it has returned.
+// prompt the user, so the timeout begins when it has returned.
 func (c Client) PasswordChange(user string, have, want Credentials, password func() (string, error)) Change {
 	return Change{
 		NoTimeout: true,
@@ -142,8 +143,9 @@ func (c Client) PasswordChange(user string, have, want Credentials, password fun
 	}
 }
 
-// UserDeletion deletes a user and ends its logins, and stores the brokers' answer. Brokers that
-// cannot end logins only delete the credentials. removed is as for WarnOfRemainingAccess.
+// UserDeletion deletes a user and ends its sessions, and stores the brokers' response in result.
+// Brokers that cannot end sessions only delete the credentials. removed is as for
+// WarnOfRemainingAccess.
 func (c Client) UserDeletion(user string, have Credentials, result *Revocation, removed ...acl.Binding,
 ) (Change, error) {
 	if len(have) == 0 {
@@ -171,8 +173,8 @@ func (c Client) UserDeletion(user string, have Credentials, result *Revocation, 
 	}, nil
 }
 
-// RevokeRequest reads the name of a user to revoke. It refuses a name that probably matches no
-// login, because "done" would leave the user logged in.
+// RevokeRequest parses the name of a user to revoke. It rejects a name that probably matches no
+// user, because the change would report "done" and leave the intended user connected.
 func RevokeRequest(given string, undo bool) (kctlmsg.RevokeRequest, error) {
 	name, err := UserName(given)
 	q := kctlmsg.RevokeRequest{Principal: "User:" + name, Undo: undo}
@@ -192,7 +194,7 @@ func RevokeRequest(given string, undo bool) (kctlmsg.RevokeRequest, error) {
 	return q, err
 }
 
-// RevocationChange is Revoke as a change, which stores the brokers' answer.
+// RevocationChange returns Revoke as a Change, which stores the brokers' response in result.
 func (c Client) RevocationChange(q kctlmsg.RevokeRequest, result *Revocation, removed ...acl.Binding) Change {
 	ch := Change{
 		ApprovalWord: strings.TrimPrefix(q.Principal, "User:"), Explicit: true,

@@ -18,11 +18,12 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// WaitForMetadata confirms any change of the metadata: it waits until each live broker that answers
-// has applied what the most advanced one has now. Apache Kafka does not tell that, and no broker
-// tells it to a user who may not describe the cluster. The controller's answer then stands.
+// WaitForMetadata confirms any metadata change: it waits until each live broker that responds has
+// applied everything that the most advanced broker has applied now. Apache Kafka does not report
+// that progress, and no broker reports it to a user who may not describe the cluster. In those
+// cases the controller's response to the change is taken as confirmation.
 func (c Client) WaitForMetadata(ctx context.Context) error {
-	sn, _ := c.Optionally().Survey(ctx) // empty if the brokers do not tell
+	sn, _ := c.Optionally().Survey(ctx) // empty if the brokers do not report it
 	want := sn.Applied
 	lags := func(b kctlmsg.Broker) bool {
 		n, responded := sn.Nodes[b.ID]
@@ -32,7 +33,7 @@ func (c Client) WaitForMetadata(ctx context.Context) error {
 		if timeutil.Sleep(ctx.Done(), 25*time.Millisecond) {
 			sn, _ = c.Optionally().Survey(ctx) // likewise
 		}
-		if ctx.Err() != nil { // the broker that lags may only seem silent now
+		if ctx.Err() != nil { // the lagging broker may only seem unresponsive because of ctx
 			return operr.Wrap("the change was made, but is not yet visible on every broker", ctx.Err())
 		}
 	}
@@ -103,8 +104,8 @@ func (c Client) WaitForTopics(ctx context.Context, names []string, partitions in
 }
 
 // WaitForNewTopics is WaitForTopics, and then waits until the leaders have opened the logs. The
-// metadata names a leader even if that fails, as where file names ignore case and another topic has
-// the directory.
+// metadata names a leader even if opening fails, for example on a case-insensitive file system
+// where another topic already has the directory.
 func (c Client) WaitForNewTopics(ctx context.Context, names []string) error {
 	if err := c.WaitForTopics(ctx, names, 1); err != nil {
 		return err
@@ -119,8 +120,8 @@ func (c Client) WaitForNewTopics(ctx context.Context, names []string) error {
 	})
 }
 
-// leadersHaveLogs asks the leaders that a broker names for the start of their logs. It gives up
-// at once on a log that has no other replica to take over.
+// leadersHaveLogs gets the leaders from the broker b, and asks them for their log start offsets. It
+// fails immediately if a log cannot be opened and has no other replica to take over.
 func (c Client) leadersHaveLogs(ctx context.Context, b *kgo.Broker, names []string) (bool, error) {
 	known, err := MetadataOf(ctx, b, names)
 	if err != nil {
@@ -183,7 +184,8 @@ func (c Client) WaitForLeaders(ctx context.Context, names []string) error {
 	})
 }
 
-// WaitForTopicDeletion waits until no broker knows the topics. A topic made anew under the same name counts as gone.
+// WaitForTopicDeletion waits until no broker lists the topics. A topic that was recreated under the
+// same name counts as deleted.
 func (c Client) WaitForTopicDeletion(ctx context.Context, ids map[string][16]byte) error {
 	const what = "that the topic was deleted"
 	return c.WaitOnAllBrokers(ctx, what, func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
@@ -210,7 +212,7 @@ func (c Client) WaitForConfigs(ctx context.Context, r Resource, want map[string]
 	isDefault, graceEnd := r.Kind == kmsg.ConfigResourceTypeBroker && r.Name == "", time.Now().Add(2*time.Second)
 	return c.WaitOnAllBrokers(ctx, "the new settings", func(ctx context.Context, id int32, b *kgo.Broker) (bool, error) {
 		if r.Kind == kmsg.ConfigResourceTypeBroker && r.Name != "" && r.Name != fmt.Sprint(id) {
-			return true, nil // only the broker itself answers for its settings
+			return true, nil // only the broker itself reports its settings
 		}
 		resp, err := b.RetriableRequest(ctx, r.Describe(slices.Sorted(maps.Keys(want))))
 		if err != nil {
@@ -246,8 +248,8 @@ func configMatches(c kmsg.DescribeConfigsResponseResourceConfig, want *string, r
 	return c.Value != nil && Canonical(r.Scope(), c.Name, *c.Value) == Canonical(r.Scope(), c.Name, *want)
 }
 
-// waitWhileAllowed is WaitOnAllBrokers for changes that may revoke the caller's login or Describe
-// permission.
+// waitWhileAllowed is WaitOnAllBrokers for changes that may revoke the caller's credentials or
+// Describe permission. A denial counts as confirmation.
 func (c Client) waitWhileAllowed(ctx context.Context, what string, seen func(*kgo.Broker) (bool, error)) error {
 	return c.WaitOnAllBrokers(ctx, what, func(_ context.Context, _ int32, b *kgo.Broker) (bool, error) {
 		ok, err := seen(b)

@@ -11,17 +11,17 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Writers says who has written to some topics, by the counts that each broker has kept since it
-// started.
+// Writers lists the producer clients that have written to some topics, based on the counters that
+// each broker has kept since its startup.
 type Writers struct {
-	// ByTopic has the writers that were last active first. It is nil if no broker has answered.
+	// ByTopic lists the most recently active writers first. It is nil if no broker has responded.
 	ByTopic map[string][]kctlmsg.ProducerStats
 	// Missing has a sentence for each reason why writers may be missing.
 	Missing []string
 }
 
-// Writers asks brokers for the writers of topics. Give it all that have a replica, since any of them
-// may have been a leader.
+// Writers asks brokers for the writers of topics. brokers should include all that host a replica,
+// since any of them may have been a leader.
 func (c Client) Writers(ctx context.Context, brokers []int32, topics ...string) (out Writers) {
 	brokers = slices.Compact(slices.Sorted(slices.Values(brokers)))
 	responses, errs := queryEach(ctx, brokers, func(ctx context.Context, id int32) (kctlmsg.ProducerStatsResponse, error) {
@@ -97,7 +97,7 @@ func sumWriters(all []kctlmsg.ProducerStats) map[string][]kctlmsg.ProducerStats 
 	for _, w := range sums {
 		byTopic[w.Topic] = append(byTopic[w.Topic], w)
 	}
-	// Whole minutes keep the order of the active writers from changing at each look.
+	// Comparing whole minutes keeps the order of the active writers stable between refreshes.
 	idle := func(w kctlmsg.ProducerStats) int64 { return newerAge(w.WroteAgoMs, w.ErrorAgoMs) / 60_000 }
 	for _, list := range byTopic {
 		slices.SortFunc(list, func(a, b kctlmsg.ProducerStats) int {

@@ -2,7 +2,7 @@ package schema
 
 import "sync"
 
-// ParsedBytes estimates the memory that the parsed form of a source takes.
+// ParsedBytes estimates the memory that the source uses once it is parsed.
 func (s Source) ParsedBytes() int {
 	const perSchema, perTextByte = 2048, 16
 	text := len(s.Text)
@@ -27,7 +27,7 @@ type cacheEntry[K comparable] struct {
 	bytes int
 }
 
-// SetLimit bounds the memory of the cached schemas, from the next Put on.
+// SetLimit sets the memory limit of the cache. It takes effect at the next Put.
 func (c *Cache[K, V]) SetLimit(maxBytes int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

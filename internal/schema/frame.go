@@ -7,8 +7,8 @@ import (
 	"uuid"
 )
 
-// The record headers that name the schema of a key or value. If a header is repeated, the last one
-// counts.
+// The record headers that identify the schema of a key or value. If a header is repeated, the last
+// one is used.
 const (
 	KeyHeader   = "__key_schema_id"
 	ValueHeader = "__value_schema_id"
@@ -19,36 +19,36 @@ const (
 	magicGUID = 1 // a 16-byte GUID follows
 )
 
-// ErrNoFrame says that a key or value names no schema.
+// ErrNoFrame is returned for a key or value that has no schema id, in either a prefix or a header.
 var ErrNoFrame = errors.New("the data does not start with a schema id (magic byte 0 followed by a 4-byte id), and no " +
 	"record header contains a schema id")
 
-// Payload is a record's key or value without the prefix that names its schema.
+// Payload is a record's key or value without the schema id prefix.
 type Payload struct {
-	// MessagePath is the path of a Protobuf message: its index in the file, then in each parent.
-	// It is nil for the other formats.
+	// MessagePath holds the message indexes of a Protobuf record: the index of a top-level message
+	// in the file, followed by the index at each level of nesting. It is nil for the other formats.
 	MessagePath []int
 	Bytes       []byte
 	// AfterID holds all bytes that follow the id of a Protobuf record, including the message path.
-	// The kafkajs serializer writes no path, so Decode tries these bytes if Message names no
-	// message. A malformed path gives a Message of [-1].
+	// The kafkajs serializer writes no path, so Decode tries these bytes if MessagePath identifies
+	// no message. A malformed path gives a MessagePath of [-1].
 	AfterID []byte
 }
 
-// Frame is a record's key or value, split into the schema id or GUID and the rest. It refers to the
-// record's bytes without copying them.
+// Frame is a record's key or value in Confluent's wire format, split into the schema id or GUID and
+// the rest. It refers to the record's bytes without copying them.
 type Frame struct {
 	ID     int32
 	GUID   [16]byte
 	ByGUID bool // GUID is set, and ID is not
 
-	afterID  []byte // what follows the id: Protobuf's path, and without a header the payload
+	afterID  []byte // the Protobuf path, and the payload unless a header has the id
 	data     []byte // the payload, if a header has the id
 	inHeader bool
 }
 
-// ParseFrame reads the frame of a key or value. header is the value of KeyHeader or ValueHeader, or
-// nil; it wins over a prefix. Split does not allocate unless it fails.
+// ParseFrame parses the frame of a key or value. header is the value of KeyHeader or ValueHeader,
+// or nil; it takes precedence over a prefix. ParseFrame does not allocate unless it fails.
 func ParseFrame(header, data []byte) (Frame, error) {
 	f, id := Frame{data: data, inHeader: len(header) > 0}, data
 	if f.inHeader {
@@ -105,7 +105,7 @@ func readPath(b []byte) (Payload, error) {
 	return p, nil
 }
 
-// EncodeFrame returns a record's key or value: the prefix with the schema id, followed by p.
+// EncodeFrame returns a record's key or value: the schema id prefix, followed by p.
 func EncodeFrame(id int32, p Payload) []byte {
 	b := make([]byte, 0, 6+len(p.MessagePath)+len(p.Bytes))
 	b = binary.BigEndian.AppendUint32(append(b, magicID), uint32(id))

@@ -2,35 +2,37 @@ package schema
 
 import "time"
 
-// JSONSchema is a Schema of the type JSON. As it is parsed, it skips the patterns that need
-// backtracking, such as one that looks ahead.
+// JSONSchema is a Schema of the type JSON. By default, its validation skips the patterns that need
+// backtracking, such as those with a lookahead.
 type JSONSchema interface {
-	// WithAllPatterns returns the schema with those patterns enforced, and with the usual meaning of
-	// . and \s in place of Go's. Like t, the result is for one goroutine.
+	// WithAllPatterns returns a schema that also enforces those patterns, and that gives . and \s
+	// their usual meaning instead of Go's. Like t, the result is not safe for concurrent use.
 	WithAllPatterns(t *PatternBudget) Schema
-	// UnenforcedRules has a sentence for each rule that a validation skips.
+	// UnenforcedRules returns one sentence for each rule that validation skips.
 	UnenforcedRules(allPatterns bool) []string
 	// EncodeProxyKey is Encode with the bytes that Confluent's REST Proxy writes.
 	EncodeProxyKey(json []byte) (Payload, error)
 }
 
-// MaxPatternTime is how long patterns may backtrack, beyond what records earn by their size.
+// MaxPatternTime is the time allowed for backtracking patterns, in addition to the allowance that
+// each record gets for its size.
 const MaxPatternTime = time.Second
 
-// PatternBudget bounds backtracking, whose steps cannot be counted. The records of a request share
-// one, so that many slow matches end as one very slow match does.
+// PatternBudget limits the time spent on backtracking patterns, whose steps cannot be counted. The
+// records of a request share one budget, so many slow matches exhaust it just as one very slow
+// match does.
 type PatternBudget struct {
 	Now   func() time.Time
 	spent time.Duration
 }
 
-// StartRecord begins a record, which earns 5 µs of matching for each of its bytes. What earlier records
-// have left of their time is not saved up.
+// StartRecord starts the validation of a record, and adds 5 µs of matching time for each of its
+// bytes. The unused allowance of earlier records does not carry over.
 func (t *PatternBudget) StartRecord(bytes int) {
 	t.spent = max(t.spent, 0) - time.Duration(bytes)*5*time.Microsecond
 }
 
-// RunMatch runs a match, unless the time is up. It reports whether it did.
+// RunMatch runs a match unless the budget is exhausted, and reports whether it ran.
 func (t *PatternBudget) RunMatch(match func()) bool {
 	if t.spent > MaxPatternTime {
 		return false

@@ -7,31 +7,31 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// The limits on schemas. They are above what people write by hand, and bound the work that one
-// request can cause.
+// The limits on schemas. They are well above the size of handwritten schemas, and bound the work
+// that one request can cause.
 const (
-	MaxBytes             = 1 << 20   // of one schema's text
-	MaxDepth             = 100       // of brackets in a schema's text, checked before parsing
+	MaxBytes             = 1 << 20   // size of one schema's text
+	MaxDepth             = 100       // bracket nesting in a schema's text, checked before parsing
 	MaxReferences        = 1000      // schemas that one schema references, directly or indirectly
 	MaxReferencedBytes   = 8 << 20   // total size of the texts of those schemas
-	MaxSteps             = 1_000_000 // of one comparison
-	MaxIncompatibilities = 20        // incompatibilities that one comparison returns
-	MaxCacheBytes        = 32 << 20  // of the parsed schemas that one process keeps
-	MaxJSONValues        = 1 << 19   // in the JSON of a record that is encoded or validated
+	MaxSteps             = 1_000_000 // steps of one compatibility check
+	MaxIncompatibilities = 20        // incompatibilities that one check returns
+	MaxCacheBytes        = 32 << 20  // memory for the parsed schemas of one process
+	MaxJSONValues        = 1 << 19   // values in a record that is encoded or validated
 )
 
 var (
-	// ErrTooLarge is wrapped by the error for a text of more than MaxBytes. The API answers 42209
-	// for it, and 42201 for every other error of a parser.
+	// ErrTooLarge is wrapped by the error for a text of more than MaxBytes. The API returns error
+	// code 42209 for it, and 42201 for every other parse error.
 	ErrTooLarge = errors.New("the schema is too large")
-	// ErrTooDeep refuses a text that is nested deeper than MaxDepth.
+	// ErrTooDeep is returned for a text that is nested deeper than MaxDepth.
 	ErrTooDeep = fmt.Errorf("the schema is nested deeper than %d levels", MaxDepth)
-	// ErrTooComplex ends a comparison after MaxSteps.
+	// ErrTooComplex is returned when a compatibility check exceeds MaxSteps.
 	ErrTooComplex = fmt.Errorf("the schemas are too complex to compare: the check exceeded its limit of %d steps",
 		MaxSteps)
 )
 
-// CheckSize refuses a text of more than MaxBytes.
+// CheckSize returns an error for a text of more than MaxBytes.
 func CheckSize(text string) error {
 	if len(text) > MaxBytes {
 		return fmt.Errorf("%w: %d bytes exceeds the maximum of %d", ErrTooLarge, len(text), MaxBytes)
@@ -39,9 +39,9 @@ func CheckSize(text string) error {
 	return nil
 }
 
-// CheckValueCount refuses JSON with more than MaxJSONValues. Otherwise it estimates the memory that
-// encoding or validating takes. That depends on the number of values and not on the bytes, since
-// even "1," becomes a tree node.
+// CheckValueCount rejects JSON with more than MaxJSONValues values. Otherwise it estimates the
+// memory needed to encode or validate the JSON. That depends mostly on the number of values and not
+// on the size, since even "1," becomes a tree node.
 func CheckValueCount(json []byte) (memory int, err error) {
 	const perValue, perByte = 256, 4
 	values := textfile.CountValues(json)

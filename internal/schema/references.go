@@ -2,27 +2,28 @@ package schema
 
 import "fmt"
 
-// Reference names another schema that a schema uses.
+// Reference identifies another schema that a schema depends on.
 type Reference struct {
-	// Name is what the text calls it: an Avro full name, a Protobuf import or a JSON $ref.
+	// Name is how the schema text refers to it: an Avro full name, a Protobuf import or a JSON
+	// $ref.
 	Name    string `json:"name"`
 	Subject string `json:"subject"`
 	Version int32  `json:"version"`
 }
 
-// Import is the text of the schema that a reference names.
+// Import is the text of a referenced schema.
 type Import struct {
 	Name string
 	Text string
 }
 
-// Lookup returns the text and the references of the version that a reference names. Where there
-// are contexts, it qualifies the subjects of the references that it returns.
+// Lookup returns the text and the references of a referenced version. If the registry has contexts,
+// the subjects of the returned references must be qualified with their context.
 type Lookup func(Reference) (text string, references []Reference, err error)
 
-// Resolve returns all schemas that the references lead to, directly or indirectly, each after those
-// that it uses. Each name appears once, and a direct reference wins over an indirect one of the
-// same name, so a cycle ends.
+// Resolve returns all directly and indirectly referenced schemas, each after its own dependencies.
+// Each name appears only once, so reference cycles terminate. A direct reference takes precedence
+// over an indirect one of the same name.
 func Resolve(references []Reference, lookup Lookup) ([]Import, error) {
 	r := resolver{lookup: lookup, direct: map[string]Reference{}, seen: map[string]bool{}}
 	for _, ref := range references {

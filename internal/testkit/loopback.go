@@ -9,13 +9,13 @@ import (
 	"testing"
 )
 
-// Linux answers at all of 127.0.0.0/8, and macOS only at 127.0.0.1.
+// Linux treats all of 127.0.0.0/8 as loopback addresses, and macOS only 127.0.0.1.
 var hasLoopbackHosts = sync.OnceValue(func() bool {
 	l, err := net.Listen("tcp", "127.0.0.2:0")
 	return err == nil && l.Close() == nil
 })
 
-// NeedsLoopbackHosts is SkipOrFail on a machine whose only loopback address is 127.0.0.1.
+// NeedsLoopbackHosts calls SkipOrFail on a machine whose only loopback address is 127.0.0.1.
 func NeedsLoopbackHosts(t testing.TB) {
 	t.Helper()
 	if !hasLoopbackHosts() {
@@ -30,8 +30,8 @@ const firstPort, portCount = 11_000, 4_000
 var portsTried atomic.Int64
 
 // ReserveAddr returns a free address at which a server can be started and restarted until the test
-// ends. Meanwhile no other test of any process gets that port, on any host. If the machine lacks
-// the loopback address host, the address is on 127.0.0.1.
+// ends. Meanwhile no other test of any process gets that port, on any host. If the machine does not
+// have the loopback address host, the address is on 127.0.0.1.
 func ReserveAddr(t testing.TB, host string) string {
 	t.Helper()
 	l := ListenReserved(t, host)

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Slow leaves a test out of `make test`, which passes -short. `make test-all` runs it.
+// Slow skips a test in `make test`, which passes -short. `make test-all` runs it.
 func Slow(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
@@ -22,9 +22,9 @@ func SlowParallel(t *testing.T) {
 	t.Parallel()
 }
 
-// SkipOrFail skips a test that needs something of the machine, such as root or git history, and lacks
-// it. With KARST_NO_SKIP=1 the test fails instead, so that a machine which should run everything
-// cannot pass by running nothing.
+// SkipOrFail skips a test whose prerequisite, such as root or the git history, is missing. With
+// KARST_NO_SKIP=1 the test fails instead, so that a machine which should run everything cannot pass
+// by running nothing.
 func SkipOrFail(t testing.TB, format string, args ...any) {
 	t.Helper()
 	reason := fmt.Sprintf(format, args...)
@@ -34,7 +34,7 @@ func SkipOrFail(t testing.TB, format string, args ...any) {
 	t.Skip(reason)
 }
 
-// NeedsLinux is SkipOrFail on any other system.
+// NeedsLinux calls SkipOrFail on any other operating system.
 func NeedsLinux(t testing.TB) {
 	t.Helper()
 	if runtime.GOOS != "linux" {
@@ -42,7 +42,7 @@ func NeedsLinux(t testing.TB) {
 	}
 }
 
-// NeedsRoot is SkipOrFail for any other user.
+// NeedsRoot calls SkipOrFail unless the test runs as root.
 func NeedsRoot(t testing.TB) {
 	t.Helper()
 	if os.Geteuid() != 0 {

@@ -1,4 +1,5 @@
-// Package testkit has the helpers that tests of every package may use.
+// Package testkit has test helpers that every package may use: polling for conditions, skipping
+// tests, reserving ports and running components in the background.
 package testkit
 
 import (
@@ -7,7 +8,8 @@ import (
 	"testing"
 )
 
-// Run runs parts in the background and reports their errors. stop ends them and waits; it may be called twice.
+// Run runs each function in the background, and fails the test if one returns an error. stop
+// cancels the functions and waits for them; it may be called more than once.
 func Run(t testing.TB, parts ...func(context.Context) error) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup

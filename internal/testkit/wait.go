@@ -28,14 +28,15 @@ func Await(t testing.TB, check func() error) {
 	Poll(t, 10*time.Millisecond, timeout, check)
 }
 
-// AwaitCostly is Await with longer pauses, for a check that starts a process or scrapes metrics.
+// AwaitCostly is like Await with a longer polling interval, for a check that starts a process or
+// scrapes metrics.
 func AwaitCostly(t testing.TB, check func() error) {
 	t.Helper()
 	Poll(t, 200*time.Millisecond, timeout, check)
 }
 
-// Poll calls check until it returns nil. The pauses between calls grow from a tenth of maxInterval to
-// maxInterval. When the limit has passed, check's last error fails the test.
+// Poll calls check until it returns nil. The interval between calls grows from a tenth of
+// maxInterval to maxInterval. When limit has elapsed, the test fails with check's last error.
 func Poll(t testing.TB, maxInterval, limit time.Duration, check func() error) {
 	t.Helper()
 	deadline := time.Now().Add(limit)
@@ -51,7 +52,8 @@ func Poll(t testing.TB, maxInterval, limit time.Duration, check func() error) {
 	}
 }
 
-// ErrorUnless returns a formatted error unless ok is true. It makes a check for Await of a condition.
+// ErrorUnless returns nil if ok is true, and otherwise a formatted error. It turns a condition into
+// a check for Await.
 func ErrorUnless(ok bool, format string, args ...any) error {
 	if ok {
 		return nil

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// scriptedBatch makes a batch of a word: a letter for its kind, and a digit for its producer.
+// scriptedBatch builds a batch from a two-character code: the kind of batch, and a digit for its
+// producer.
 func scriptedBatch(t *testing.T, word string) Batch {
 	producer := int64(word[1] - '0')
 	o := BuilderOptions{HasProducer: true, ProducerID: producer, Transactional: word[0] != 'i'}

@@ -16,10 +16,10 @@ type Rules struct {
 	MaxDecompressedRecordBytes int
 	// MaxDecompressedBytes bounds what a whole batch decompresses to. 0 is the format's own limit.
 	MaxDecompressedBytes int
-	// MaxRecordBytes bounds one message inside a compressed message set of an old client, which is needed in one piece.
-	// 0 is no limit.
+	// MaxRecordBytes bounds one message inside an old client's compressed message set, because each
+	// message must be held in memory whole. 0 is no limit.
 	MaxRecordBytes int
-	// Compacted refuses records without a key.
+	// Compacted rejects records without a key.
 	Compacted bool
 	// Now is the time of the append in ms since 1970.
 	Now int64
@@ -29,8 +29,8 @@ type Rules struct {
 	// (message.timestamp.before.max.ms and after.max.ms). NoLimit switches a bound off; neither applies to records
 	// without a timestamp (-1) nor with LogAppendTime.
 	BeforeMax, AfterMax time.Duration
-	// KeepProducerCodec keeps the codec of the producer (compression.type=producer); otherwise batches of another codec are
-	// recompressed with Target at Level.
+	// KeepProducerCodec keeps the producer's codec (compression.type=producer). Otherwise batches
+	// with another codec are recompressed with Target at Level.
 	KeepProducerCodec bool
 	Target            Codec
 	// Level is the level of Target in its own scale, 0 for its default.
@@ -39,18 +39,19 @@ type Rules struct {
 	// (karst.record.validation=header). Records are still read where a rule needs them: on compacted topics, and when the
 	// batch is recompressed.
 	HeaderOnly bool
-	// NoZstd refuses zstd, which requests before Produce 7 may not carry (KIP-110).
+	// NoZstd rejects zstd, which requests before Produce v7 may not carry (KIP-110).
 	NoZstd bool
 	// AllowControl accepts control batches, which only brokers write.
 	AllowControl bool
-	// Check, if set, sees each record, also with HeaderOnly. It serves one batch.
+	// Check, if set, is applied to each record, even with HeaderOnly. It is used for one batch
+	// only.
 	Check RecordCheck
 }
 
 // NoLimit as BeforeMax or AfterMax switches the bound off.
 const NoLimit = time.Duration(1<<63 - 1)
 
-// Admitted is a batch that may be appended.
+// Admitted is a batch that has passed validation and may be appended.
 type Admitted struct {
 	// Batch aliases the bytes given to Admit, which were stamped in place, unless Rebuilt. Base offset and leader epoch are
 	// still the producer's: the log stamps them.
@@ -61,12 +62,14 @@ type Admitted struct {
 	Rebuilt bool
 }
 
-// Admit checks what a Produce request of version 3 or later carries for a partition: exactly one batch of magic 2. Bytes
-// after it that do not make a whole batch are ignored, as Kafka does. The batch is stamped with the timestamp type and
-// the true maximum timestamp, and recompressed when the topic has a codec of its own.
+// Admit validates the records that a Produce request of version 3 or later carries for a partition,
+// which must be exactly one batch of magic 2. Trailing bytes that do not form a whole batch are
+// ignored, as in Kafka. The batch is stamped with the timestamp type and the true maximum
+// timestamp, and recompressed if the topic has its own codec.
 //
-// The errors are those of this package: *CorruptError, *InvalidError, *TimestampError, *TooLargeError,
-// *UnsupportedCodecError and ErrProducerEpoch. On an error the bytes are unchanged. See LogValidator in Kafka.
+// The errors are *CorruptError, *InvalidError, *TimestampError, *TooLargeError,
+// *UnsupportedCodecError and ErrProducerEpoch. On an error the bytes are unchanged. Kafka's
+// equivalent is LogValidator.
 func Admit(set []byte, r *Rules) (Admitted, error) {
 	b, err := onlyBatch(set)
 	if err != nil {

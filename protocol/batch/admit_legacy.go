@@ -2,12 +2,14 @@ package batch
 
 import "io"
 
-// AdmitLegacy checks what a Produce request of version 0 to 2 carries: a message set of magic 0 or 1, which is rewritten
-// as one batch of magic 2, or a batch of magic 2, which Kafka 3.9 takes in these versions too. Admitted.Batch is nil when
-// the set holds no whole entry; there is nothing to append then, and that is not an error. The errors are those of Admit.
+// AdmitLegacy validates the records of a Produce request of version 0 to 2: a message set of magic
+// 0 or 1, which is converted to one batch of magic 2, or a batch of magic 2, which Kafka 3.9 also
+// accepts in these versions. Admitted.Batch is nil if the set has no complete entry; there is
+// nothing to append then, and that is not an error. The errors are those of Admit.
 //
-// A set is either plain entries of one magic or one wrapper, whose value is a compressed set of plain entries (KIP-31).
-// Timestamps, keys and values are kept. The wrapper's key is dropped, as are all offsets, which the log assigns.
+// A set consists either of uncompressed entries of one magic, or of one wrapper message, whose
+// value is a compressed set of such entries (KIP-31). Timestamps, keys and values are kept. The
+// wrapper's key is dropped, as are all offsets, which the log assigns.
 func AdmitLegacy(set []byte, r *Rules) (Admitted, error) {
 	first, rest, err := cutEntry(set)
 	if err != nil {
@@ -62,8 +64,8 @@ func newConverter(r *Rules, source Codec) *converter {
 	}
 }
 
-// add converts the next message. If the topic refuses the record, add notes that and goes on, so
-// that the final error can name all refused records.
+// add converts the next message. If the topic's rules reject the record, add notes that and
+// continues, so that the final error can list all rejected records.
 func (c *converter) add(m *legacyRecord) error {
 	noKey := m.key == nil && c.compacted
 	if noKey || !c.bounds.contains(m.timestamp) {

@@ -107,14 +107,14 @@ func TestAdmitRejectsInconsistentHeader(t *testing.T) {
 		}
 	}
 	admit(t, withHeaderEdit(three, func(b Batch) { putInt32(b[posSeq:], 5) }), permissiveRules()) // sequence without producer
-	admit(t, withHeaderEdit(three, func(b Batch) { b.SetLeaderEpoch(12) }), permissiveRules())    // somebody's epoch
+	admit(t, withHeaderEdit(three, func(b Batch) { b.SetLeaderEpoch(12) }), permissiveRules())    // an arbitrary epoch
 	admit(t, withHeaderEdit(three, func(b Batch) { b[posAttrs+1] |= 0x80 }), permissiveRules())   // bit 7 means nothing
 	r := permissiveRules()
 	r.AllowControl = true
 	admit(t, EndTxnMarker(Marker{Timestamp: start}), r)
 }
 
-// recordHex are the bytes of single records and what is wrong with them.
+// badRecords has the bytes of single malformed records in hex, keyed by their defect.
 var badRecords = map[string]string{
 	"record longer than the batch":   "1a 00 00 00 02 6b 02 76 02 02 68 02 78",
 	"record shorter than its fields": "16 00 00 00 02 6b 02 76 02 02 68 02 78",
@@ -156,7 +156,7 @@ func TestAdmitRejectsMalformedRecordsWithEveryCodec(t *testing.T) {
 
 func TestRecordSpanningChunksIsValidated(t *testing.T) {
 	one := Batch(unhex(t, oneRecordHex))
-	// LZ4 frames of raw blocks of one byte each: every field lies across pieces.
+	// LZ4 frames with raw blocks of one byte each, so that every field spans chunks.
 	shred := func(p []byte) []byte {
 		f := []byte{0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82}
 		for _, b := range p {
@@ -250,7 +250,7 @@ func TestAdmitBoundsTimestamps(t *testing.T) {
 func TestAdmitReportsRecordsWithoutKeyOnCompactedTopics(t *testing.T) {
 	for _, c := range allCodecs {
 		r := permissiveRules()
-		r.Compacted, r.HeaderOnly = true, true // the header does not tell keys
+		r.Compacted, r.HeaderOnly = true, true // the header does not show keys
 		e := wantRejected[*InvalidError](t, build(t, BuilderOptions{Codec: c}, Record{Key: []byte{}}, Record{}, Record{Key: []byte("k")}), r)
 		if len(e.Records) != 1 || e.Records[0].Index != 1 {
 			t.Error(e.Records)
@@ -328,7 +328,8 @@ func TestAdmitDoesNotAllocatePerRecord(t *testing.T) {
 		b := build(t, BuilderOptions{Codec: c}, smallRecords(2000)...)
 		r := permissiveRules()
 		admit(t, b, r) // fills the pools
-		// Nothing per record; a pool that the collector (or the race detector) emptied costs a few.
+		// Nothing is allocated per record. A pool that the garbage collector (or the race detector)
+		// has emptied causes a few allocations.
 		if n := testing.AllocsPerRun(50, func() { _, _ = Admit(b, r) }); n > 100 {
 			t.Errorf("%s: %v allocations for 2000 records", c, n)
 		}

@@ -1,8 +1,13 @@
-// Package batch implements record batches: the magic 2 batches that Karst stores and sends, and the message sets of magic 0
-// and 1 that old clients speak. It checks what a producer sends, stamps it, walks its records, and converts between the
-// formats. Everything works on views over bytes; nothing here reads a clock, a file or a socket.
+// Package batch implements Kafka's record formats: the magic 2 record batches that Karst stores and
+// sends, and the magic 0 and 1 message sets of old clients.
 //
-// The format is that of KIP-98 (batches), KIP-82 (record headers), KIP-32 (timestamps) and KIP-31 (relative offsets).
+// A Batch is a view over encoded bytes. Admit validates what a producer sends and sets its
+// timestamps, a Reader iterates over the records, and a Builder encodes a new batch. UpConvert and
+// DownConvert convert between the formats, and Filter removes records for compaction. Nothing here
+// reads a clock, a file or a socket.
+//
+// The format is that of KIP-98 (batches), KIP-82 (record headers), KIP-32 (timestamps) and KIP-31
+// (relative offsets).
 package batch
 
 import (
@@ -65,8 +70,8 @@ func Next(p []byte) (b Batch, rest []byte, err error) {
 	return Batch(p[:size:size]), p[size:], nil
 }
 
-// PeekSize tells the size of the whole batch (or message set entry) that begins p, from its first 12 bytes. It is false
-// when p is shorter than that or the length is negative.
+// PeekSize returns the size of the whole batch (or message set entry) at the start of p, from its
+// first 12 bytes. It returns false if p is shorter than that or the length is negative.
 func PeekSize(p []byte) (int, bool) {
 	if len(p) < overhead {
 		return 0, false
@@ -103,7 +108,7 @@ func (b Batch) i64(at int) int64 { return int64(binary.BigEndian.Uint64(b[at:]))
 // BaseOffset is the offset of the first record the batch was made with (compaction may have removed that record).
 func (b Batch) BaseOffset() int64 { return b.i64(0) }
 
-// Size is the size in bytes that the header claims, the 12 bytes of offset and length included.
+// Size is the size in bytes that the header declares, including the 12 bytes of offset and length.
 func (b Batch) Size() int { return int(b.i32(posSize)) + overhead }
 
 // LeaderEpoch is the epoch of the leader that appended the batch, -1 when it has not been appended yet.
@@ -121,7 +126,8 @@ func (b Batch) Attributes() int16 { return b.i16(posAttrs) }
 // Codec is how the records are compressed. Values above Zstd are possible in unvalidated batches.
 func (b Batch) Codec() Codec { return Codec(b.Attributes() & maskCodec) }
 
-// LogAppendTime reports that every record has the timestamp MaxTimestamp, whatever its delta says.
+// LogAppendTime reports whether every record has the timestamp MaxTimestamp, regardless of its
+// delta.
 func (b Batch) LogAppendTime() bool { return b.Attributes()&bitAppend != 0 }
 
 // Transactional reports that the batch is part of a transaction (data or marker).
@@ -139,10 +145,11 @@ func (b Batch) DeleteHorizon() (ms int64, ok bool) {
 	return b.i64(posBaseTS), true
 }
 
-// LastOffsetDelta is LastOffset - BaseOffset; it outlives the removal of the last record by compaction.
+// LastOffsetDelta is LastOffset - BaseOffset. It does not change when compaction removes the last
+// record.
 func (b Batch) LastOffsetDelta() int32 { return b.i32(posLast) }
 
-// LastOffset is the last offset the batch takes, inclusive.
+// LastOffset is the last offset that the batch covers, inclusive.
 func (b Batch) LastOffset() int64 { return b.BaseOffset() + int64(b.LastOffsetDelta()) }
 
 // NextOffset is the offset after the batch.
@@ -173,7 +180,7 @@ func (b Batch) LastSequence() int32 {
 	return int32((int64(first) + int64(b.LastOffsetDelta())) & 0x7fffffff)
 }
 
-// RecordCount is how many records the header claims.
+// RecordCount is the number of records that the header declares.
 func (b Batch) RecordCount() int32 { return b.i32(posCount) }
 
 // Payload is everything after the header: the records, compressed with Codec.
@@ -185,13 +192,13 @@ func (b Batch) SetBaseOffset(offset int64) { binary.BigEndian.PutUint64(b, uint6
 // SetLeaderEpoch stamps the epoch of the appending leader. The CRC does not cover it.
 func (b Batch) SetLeaderEpoch(epoch int32) { binary.BigEndian.PutUint32(b[posEpoch:], uint32(epoch)) }
 
-// SetBaseSequence stamps the sequence number of the first record and renews the CRC.
+// SetBaseSequence sets the sequence number of the first record and recomputes the CRC.
 func (b Batch) SetBaseSequence(sequence int32) {
 	putInt32(b[posSeq:], sequence)
 	b.updateCRC()
 }
 
-// SetTimestamps stamps the timestamp type and MaxTimestamp (ms since 1970) and renews the CRC.
+// SetTimestamps sets the timestamp type and MaxTimestamp (ms since 1970) and recomputes the CRC.
 func (b Batch) SetTimestamps(logAppendTime bool, maxTimestamp int64) {
 	attrs := b.Attributes() &^ bitAppend
 	if logAppendTime {

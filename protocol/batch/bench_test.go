@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// benchBatch is about 128 KiB of records that look like JSON events and pack to a third or so.
+// benchBatch returns about 128 KiB of records that look like JSON events and compress to about a
+// third.
 func benchBatch(b *testing.B, c Codec, recordBytes int) Batch {
 	rnd := rand.New(rand.NewSource(1))
 	w := NewBuilder(BuilderOptions{Codec: c})
@@ -26,7 +27,7 @@ func benchBatch(b *testing.B, c Codec, recordBytes int) Batch {
 	return batch
 }
 
-// eachShape runs f for every codec and record size. Throughput is in bytes of records, not packed ones.
+// eachShape runs f for every codec and record size. Throughput is in uncompressed bytes of records.
 func eachShape(b *testing.B, f func(b *testing.B, batch Batch)) {
 	for _, c := range allCodecs {
 		for _, size := range []int{100, 1024} {

@@ -5,7 +5,7 @@ import (
 	"math"
 )
 
-// BuilderOptions say what a Builder puts into the header.
+// BuilderOptions specifies the header fields and the limits of the batch that a Builder encodes.
 type BuilderOptions struct {
 	Codec Codec
 	Level int // in the codec's own scale, 0 for its default
@@ -32,8 +32,9 @@ type BuilderOptions struct {
 	MaxBytes int
 }
 
-// Builder makes a batch record by record. It compresses as it goes, so that it never holds more than the compressed bytes
-// and a block. Build or Discard must end it. Not safe for concurrent use.
+// Builder encodes a batch record by record. It compresses incrementally, so that it never holds
+// more than the compressed bytes and one block. The caller must finish with Build or Discard. It is
+// not safe for concurrent use.
 type Builder struct {
 	o             BuilderOptions
 	enc           *compressor
@@ -156,7 +157,7 @@ func fieldSize(p []byte) int {
 // Len is how many records were appended.
 func (w *Builder) Len() int { return int(w.count) }
 
-// Discard discards the batch and releases the builder.
+// Discard abandons the batch and releases the builder.
 func (w *Builder) Discard() { w.enc.drop() }
 
 // Build finishes the batch, which is a new allocation, and ends the builder. A batch of no records is an *InvalidError.

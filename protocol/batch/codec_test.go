@@ -164,7 +164,8 @@ func TestXXH32(t *testing.T) {
 }
 
 func TestSnappyRejectsS2RepeatOffsets(t *testing.T) {
-	// 20 bytes: literal of 4, copy of 8 from 4 back, and a copy with offset 0, which S2 takes for the same again.
+	// 20 bytes: a literal of 4, a copy of 8 from 4 back, and a copy with offset 0, which S2 reads
+	// as a repeat of the last offset.
 	block := []byte{20, 3 << 2, 'a', 'b', 'c', 'd', 0x01 | 4<<2, 4, 0x01 | 4<<2, 0}
 	if _, err := s2.Decode(nil, block); err != nil {
 		t.Fatal("the example is not S2:", err)
@@ -173,7 +174,7 @@ func TestSnappyRejectsS2RepeatOffsets(t *testing.T) {
 	_ = wantError[*InvalidError](t, err)
 }
 
-// allocated is how many bytes f asks for.
+// allocated returns how many bytes f allocates.
 func allocated(f func()) int {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -188,7 +189,8 @@ func bombRecord(size int) []byte {
 	return append(appendVarint(nil, int64(len(tail)+size+1)), tail...)
 }
 
-// bombs are about 256 KiB that unpack to a record of size bytes (and a bit) each.
+// bombs returns payloads of about 256 KiB, each of which decompresses to one record of slightly
+// more than size bytes.
 func bombs(size int) map[string][]byte {
 	const chunk = 4 << 20
 	zeros := make([]byte, chunk)
@@ -231,8 +233,9 @@ func codecOf(name string) Codec {
 	return None
 }
 
-// What is asked of the allocator while a bomb is looked at: the pieces and windows of the codecs, whatever comes out. A
-// zstd window that is too large for a stream costs zstdMaxWhole, and as much again for the block too many.
+// bombBudget bounds the allocations while a decompression bomb is validated: the codecs' chunks and
+// windows, regardless of the output size. A zstd window that is too large for streaming costs
+// zstdMaxWhole, and as much again for the block that exceeds it.
 const bombBudget = 84 << 20
 
 func TestDecompressionBombsAreRejectedInBoundedMemory(t *testing.T) {
@@ -288,7 +291,7 @@ func TestDecompressionBombsAreRejectedInBoundedMemory(t *testing.T) {
 			continue
 		}
 		t.Run("legacy "+name, func(t *testing.T) {
-			// an inner message that claims to be that long, but with a record's bytes in front
+			// an inner message that declares that length, but starts with the bytes of a record
 			set := appendEntry(nil, &legacyRecord{magic: 1, codec: c, value: bomb}, 0)
 			r := *r
 			r.MaxDecompressedBytes = 8 << 20
@@ -304,7 +307,8 @@ func TestDecompressionBombsAreRejectedInBoundedMemory(t *testing.T) {
 	}
 }
 
-// A payload within the limit is admitted however large it is, in the memory of a piece.
+// A payload within the limit is accepted however large it is, and needs only the memory of one
+// chunk.
 func TestLargePayloadWithinTheLimitStreams(t *testing.T) {
 	testkit.Slow(t)
 	one := Batch(unhex(t, oneRecordHex))

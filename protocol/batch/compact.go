@@ -5,7 +5,7 @@ import (
 	"hash/crc32"
 )
 
-// FilterOptions says what compaction leaves of a batch.
+// FilterOptions specifies what compaction keeps of a batch.
 type FilterOptions struct {
 	// Keep is called for each record by its index in the batch, in order.
 	Keep func(index int) bool

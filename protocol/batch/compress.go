@@ -9,9 +9,9 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// compressor compresses what is written to it and appends it to out. It stops with a *TooLargeError
-// as soon as out is longer than max bytes, so that recompressing a decompression bomb costs no more
-// than a batch. Every compressor must be finished or dropped.
+// compressor compresses what is written to it and appends the result to out. It fails with a
+// *TooLargeError as soon as out is longer than max bytes, so that recompressing a decompression
+// bomb needs no more memory than a batch. The caller must end it with finish or drop.
 type compressor struct {
 	out     []byte
 	max     int
@@ -185,7 +185,7 @@ func (w *snappyCompressor) Close() error { return w.flush() }
 
 var xerialHead = [xerialHeader]byte{0x82, 'S', 'N', 'A', 'P', 'P', 'Y', 0, 0, 0, 0, 1, 0, 0, 0, 1}
 
-// cutBlocks appends b to block piece by piece. Whenever block is full, it calls flush, which must
+// cutBlocks appends b to block incrementally. Whenever block is full, it calls flush, which must
 // empty block.
 func cutBlocks(block *[]byte, b []byte, flush func() error) (int, error) {
 	size := len(b)

@@ -15,15 +15,15 @@ const (
 // EndsTxn reports whether t is a commit or an abort.
 func (t ControlType) EndsTxn() bool { return t == ControlAbort || t == ControlCommit }
 
-// Marker says how a transaction ended (EndTransactionMarker in Kafka, KIP-98).
+// Marker describes how a transaction ended (EndTransactionMarker in Kafka, KIP-98).
 type Marker struct {
 	ProducerID       int64
 	ProducerEpoch    int16
 	CoordinatorEpoch int32
 	Commit           bool
 	Timestamp        int64 // ms since 1970
-	// Decision tells apart the transactions of one producer epoch; 0: none. It is Karst's own, and
-	// stands in a header of the control record, which Kafka and its clients skip.
+	// Decision distinguishes the transactions of one producer epoch; 0: none. It is Karst's own,
+	// and is stored in a header of the control record, which Kafka and its clients ignore.
 	Decision uint64
 }
 
@@ -59,12 +59,13 @@ func EndTxnMarker(m Marker) Batch {
 	return b
 }
 
-// ParseControl says what any batch means to the transaction of its producer. Readers ask it, and
-// not Batch.Control: that bit stays set when compaction empties a marker, which it does only after
-// all records of the transaction are gone. Such a batch ends nothing, here as in Kafka.
+// ParseControl returns the control type of any batch, which determines its effect on its producer's
+// transaction. Readers must use it and not Batch.Control: that bit stays set when compaction
+// empties a marker, which it does only after all records of the transaction are gone. Such a batch
+// does not end a transaction, here as in Kafka.
 //
-// coordinatorEpoch is that of a commit or abort marker, and -1 for other types. Those are not an
-// error; nor are later versions of key and value, which may only add fields.
+// coordinatorEpoch is that of a commit or abort marker, and -1 for other types. Other types are not
+// an error; nor are later versions of the key and value, which may only add fields.
 func ParseControl(b Batch) (kind ControlType, coordinatorEpoch int32, err error) {
 	if !b.Control() || b.RecordCount() < 1 {
 		return ControlNone, -1, nil

@@ -15,7 +15,8 @@ const (
 	formatLimit = 2147483639
 	// maxPooledBytes is the largest buffer that goes back to a pool; larger ones are left to the garbage collector.
 	maxPooledBytes = 4<<20 + zstdSlack
-	// gzipChunk is how much is decompressed at once. It stays in the L2 cache until the records are read.
+	// gzipChunk is how much is decompressed at a time. It stays in the L2 cache until the records
+	// are read.
 	gzipChunk = 64 << 10
 )
 

@@ -34,8 +34,8 @@ var (
 )
 
 // lz4Decompressor reads one LZ4 frame (https://github.com/lz4/lz4, doc/lz4_Frame_format.md) as
-// Kafka does: what follows the frame is ignored and the checksum of the content is skipped, since
-// the batch has a CRC. Linked blocks are refused because Java clients cannot read them.
+// Kafka does: it ignores what follows the frame, and skips the content checksum, since the batch
+// has a CRC. Linked blocks are rejected because Java clients cannot read them.
 type lz4Decompressor struct {
 	rest     []byte // the unread part of the frame
 	flags    byte

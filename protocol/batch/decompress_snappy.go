@@ -15,7 +15,7 @@ const (
 	// behind its length. Without it the payload is one raw block (librdkafka, franz-go).
 	xerialMagic  = 0x82534e4150505900
 	xerialHeader = 16
-	xerialBlock  = 32 << 10 // unpacked bytes in a block, as snappy-java has it
+	xerialBlock  = 32 << 10 // uncompressed bytes in a block, as in snappy-java
 	// snappyRatio is an upper bound of the compression ratio: a three-byte copy produces at most 64 bytes.
 	snappyRatio = 22
 )

@@ -18,7 +18,8 @@ const (
 	// zstdMaxWhole.
 	zstdMaxWindow = 128 << 20
 	zstdMaxWhole  = 32 << 20
-	// zstdWhole is the largest payload that is decompressed at one go: it saves the stream's copy.
+	// zstdWhole is the largest payload that is decompressed in one call, which saves the copy that
+	// streaming needs.
 	zstdWhole = 4 << 20
 	// zstdNoStream is the decompression limit up to which a payload is never streamed, because the
 	// stream's window would be larger than the whole output.
@@ -79,8 +80,8 @@ func (u *zstdDecompressor) next() ([]byte, error) {
 	return u.begin()
 }
 
-// begin reads the header of the first frame to choose how to unpack. The header is untrusted, so the initial allocation
-// stays small whatever size it declares.
+// begin reads the header of the first frame to choose how to decompress. The header is untrusted,
+// so the initial allocation stays small whatever size it declares.
 func (u *zstdDecompressor) begin() ([]byte, error) {
 	var h zstd.Header
 	if err := h.Decode(u.src); err != nil {
@@ -110,8 +111,8 @@ func (u *zstdDecompressor) begin() ([]byte, error) {
 	if err == nil || err == io.EOF {
 		return out, err
 	}
-	// Either the output did not fit in the buffer, or the frame is damaged. The decoder's error
-	// does not always say which, but a second attempt with more room does.
+	// Either the output did not fit in the buffer, or the frame is corrupt. The decoder's error
+	// does not always show which, but a second attempt with more room does.
 	if window <= zstdWindow {
 		return u.beginStream()
 	}

@@ -5,7 +5,7 @@ import (
 	"errors"
 )
 
-// DownConvertOptions bound a conversion to an old format.
+// DownConvertOptions holds the limits of a conversion to an old message format.
 type DownConvertOptions struct {
 	// From is the first offset that the client wants. Plain entries below it are left out; a compressed batch that holds
 	// it is converted whole, and the client skips what it did not ask for.

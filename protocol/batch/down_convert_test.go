@@ -17,7 +17,7 @@ func downConvert(t testing.TB, batches []byte, magic int8, o DownConvertOptions)
 	return out
 }
 
-// unwrap is the packed set in a wrapper, and the wrapper.
+// unwrap returns the message set inside a wrapper message, and the wrapper.
 func unwrap(t testing.TB, set []byte) ([]byte, legacyRecord) {
 	t.Helper()
 	e, rest, err := cutEntry(set)

@@ -5,28 +5,30 @@ import (
 	"fmt"
 )
 
-// ErrShort says that the bytes end inside a batch: read more, or truncate the tail.
+// ErrShort indicates that the bytes end inside a batch. The caller should read more, or truncate
+// the tail.
 var ErrShort = errors.New("batch is truncated")
 
-// ErrProducerEpoch refuses a batch that has a producer id and no producer epoch (Kafka: INVALID_PRODUCER_EPOCH).
+// ErrProducerEpoch rejects a batch that has a producer id but no producer epoch (Kafka:
+// INVALID_PRODUCER_EPOCH).
 var ErrProducerEpoch = errors.New("batch has a producer id but no producer epoch")
 
-// CorruptError says that lengths, magic or CRC contradict the bytes: they were damaged on the way, and sending them
-// again may help (Kafka: CORRUPT_MESSAGE).
+// CorruptError indicates that the lengths, magic or CRC do not match the bytes. They were corrupted
+// in transit, so a retry may succeed (Kafka: CORRUPT_MESSAGE).
 type CorruptError struct {
 	Reason string
 }
 
 func (e *CorruptError) Error() string { return e.Reason }
 
-// RecordError names a record of a batch that was refused and why (KIP-467).
+// RecordError identifies a rejected record of a batch, and gives the reason (KIP-467).
 type RecordError struct {
 	Index   int // within the batch, from 0
 	Message string
 }
 
-// InvalidError says that the bytes arrived as they were sent but break a rule of the format or the topic; sending them
-// again does not help (Kafka: INVALID_RECORD).
+// InvalidError indicates that the bytes arrived intact but violate a rule of the format or the
+// topic, so a retry cannot succeed (Kafka: INVALID_RECORD).
 type InvalidError struct {
 	Reason  string
 	Records []RecordError // the first maxRecordErrors of them; empty when the batch as a whole is wrong
@@ -38,17 +40,18 @@ func invalidf(format string, args ...any) error {
 	return &InvalidError{Reason: fmt.Sprintf(format, args...)}
 }
 
-// TimestampError says that records are older or younger than the topic admits (Kafka: INVALID_TIMESTAMP).
+// TimestampError indicates that records have timestamps outside the range that the topic accepts
+// (Kafka: INVALID_TIMESTAMP).
 type TimestampError struct {
-	Records []RecordError // the first maxRecordErrors of them, with those refused for other reasons
+	Records []RecordError // the first maxRecordErrors, including those rejected for other reasons
 }
 
 func (e *TimestampError) Error() string {
 	return "One or more records have been rejected due to invalid timestamp"
 }
 
-// TooLargeError says that a batch (or message set entry) exceeds max.message.bytes, as sent or as it would be stored
-// (Kafka: MESSAGE_TOO_LARGE). Sizes are in bytes and include the header.
+// TooLargeError indicates that a batch (or message set entry) exceeds max.message.bytes, as sent or
+// as it would be stored (Kafka: MESSAGE_TOO_LARGE). Sizes are in bytes and include the header.
 type TooLargeError struct {
 	Size, Max int
 }
@@ -57,8 +60,8 @@ func (e *TooLargeError) Error() string {
 	return fmt.Sprintf("batch of %d bytes exceeds the limit of %d", e.Size, e.Max)
 }
 
-// UnsupportedCodecError says that the protocol version in use does not know the codec: zstd before Produce 7 and Fetch
-// 10, KIP-110 (Kafka: UNSUPPORTED_COMPRESSION_TYPE).
+// UnsupportedCodecError indicates that the request's version does not support the codec: zstd
+// before Produce v7 and Fetch v10, KIP-110 (Kafka: UNSUPPORTED_COMPRESSION_TYPE).
 type UnsupportedCodecError struct {
 	Codec Codec
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// seed gives a target the bytes of real clients whose file names hold part.
+// seed adds to a fuzz target the real clients' test files whose names contain part.
 func seed(f *testing.F, part string) {
 	names, err := filepath.Glob(filepath.Join("testdata", "clients", "*.bin"))
 	if err != nil || len(names) == 0 {
@@ -27,10 +27,10 @@ func seed(f *testing.F, part string) {
 	}
 }
 
-// fuzzLimit keeps what a fuzzed payload may unpack to small.
+// fuzzLimit limits the size to which a fuzzed payload may decompress.
 const fuzzLimit = 1 << 20
 
-// withValidCRC is p with a CRC that fits, so that the fuzzer comes past it.
+// withValidCRC returns p with a matching CRC, so that the fuzzer gets past the CRC check.
 func withValidCRC(p []byte) []byte {
 	p = slices.Clone(p)
 	if len(p) >= HeaderSize {
@@ -61,7 +61,7 @@ func FuzzNext(f *testing.F) {
 	})
 }
 
-// What is admitted can be read, keeps the rules, and is admitted again as it is.
+// An accepted batch can be read, satisfies the rules, and is accepted again unchanged.
 func FuzzAdmit(f *testing.F) {
 	seed(f, "")
 	f.Fuzz(func(t *testing.T, p []byte) {
@@ -121,7 +121,7 @@ func FuzzAdmitLegacy(f *testing.F) {
 	})
 }
 
-// updateSetCRCs makes the CRCs of the entries fit.
+// updateSetCRCs recomputes the CRCs of a message set's entries.
 func updateSetCRCs(p []byte) {
 	for {
 		e, rest, err := cutEntry(p)
@@ -137,7 +137,7 @@ func updateSetCRCs(p []byte) {
 	}
 }
 
-// A message set that came out of a batch which may be stored goes back in.
+// A message set that was down-converted from a valid batch is accepted again.
 func FuzzDownConvert(f *testing.F) {
 	seed(f, "v2")
 	f.Fuzz(func(t *testing.T, p []byte) {
@@ -185,7 +185,7 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-// Whatever a codec reads, packing it and unpacking it again gives the same.
+// Any decompressed payload is unchanged by another round of compression and decompression.
 func FuzzDecompress(f *testing.F) {
 	names, _ := filepath.Glob(filepath.Join("testdata", "clients", "*v2*-20.bin"))
 	for _, name := range names {

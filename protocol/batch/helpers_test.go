@@ -18,7 +18,7 @@ const start = 1700000000000 // ms: the timestamp of most records in these tests
 
 var allCodecs = []Codec{None, Gzip, Snappy, LZ4, Zstd}
 
-// permissiveRules takes everything and changes nothing.
+// permissiveRules returns rules that accept everything and change nothing.
 func permissiveRules() *Rules {
 	return &Rules{KeepProducerCodec: true, BeforeMax: NoLimit, AfterMax: NoLimit, Now: start}
 }
@@ -41,7 +41,7 @@ func clientFile(t testing.TB, name string) []byte {
 	return b
 }
 
-// clientRecords is what testdata/clients/README.md says of a file.
+// clientRecords returns the records of a test file, as testdata/clients/README.md describes them.
 func clientRecords(magic, n int) []Record {
 	var out []Record
 	for i := range n {
@@ -122,7 +122,7 @@ func smallRecords(n int) []Record {
 	return out
 }
 
-// withHeaderEdit edits the header of a copy of b and renews the CRC.
+// withHeaderEdit edits the header of a copy of b and recomputes the CRC.
 func withHeaderEdit(b Batch, f func(Batch)) Batch {
 	c := slices.Clone(b)
 	f(c)
@@ -130,7 +130,7 @@ func withHeaderEdit(b Batch, f func(Batch)) Batch {
 	return c
 }
 
-// withPayload is b with another payload, packed as it is.
+// withPayload returns b with another payload, which must already be compressed with c.
 func withPayload(b Batch, c Codec, payload []byte) Batch {
 	n := append(slices.Clone(b[:HeaderSize]), payload...)
 	n.setCodec(c)
@@ -148,7 +148,7 @@ func wantSame(t testing.TB, got, want any) {
 	}
 }
 
-// wantError tells the kind of an error apart by its type.
+// wantError checks that err has the type E, and returns it.
 func wantError[E error](t testing.TB, err error) E {
 	t.Helper()
 	e, ok := err.(E)

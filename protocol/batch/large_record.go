@@ -2,8 +2,8 @@ package batch
 
 import "hash/crc32"
 
-// A compressed batch of a few kilobytes can hold a record of 2 GiB. Work that the broker does by
-// itself therefore lets a large record pass in chunks, and keeps only its key.
+// A compressed batch of a few kilobytes can hold a record of 2 GiB. The broker's background work
+// therefore streams a large record in chunks, and keeps only its key in memory.
 
 // WholeRecordBytes is the size up to which a record is read whole, because reading it in chunks
 // would save little.
@@ -30,7 +30,8 @@ func (r *Reader) NextWithin(limit int) bool {
 	return r.err == nil
 }
 
-// ValueOmitted reports whether NextWithin has left out the value and the headers of the current record.
+// ValueOmitted reports whether NextWithin has omitted the value and the headers of the current
+// record.
 func (r *Reader) ValueOmitted() bool { return r.valueOmitted }
 
 // ValueCRC is the CRC-32C of the current record's value, also if NextWithin has left the value out.

@@ -49,7 +49,7 @@ func wrap(t testing.TB, w legacyRecord, offset int64, inner ...[]byte) []byte {
 	return appendEntry(nil, &w, offset)
 }
 
-// withEntryEdit edits an entry and renews its CRC.
+// withEntryEdit edits a message set entry and recomputes its CRC.
 func withEntryEdit(e []byte, f func([]byte)) []byte {
 	c := slices.Clone(e)
 	f(c)

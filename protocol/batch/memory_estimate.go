@@ -7,8 +7,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// The functions of this file say how much memory an operation may allocate, so that a broker can
-// reserve it first. They read headers only, and do not trust them further than the decoders do.
+// The functions in this file estimate how much memory an operation may allocate, so that a broker
+// can reserve it first. They read only headers, and trust them no further than the decoders do.
 
 const (
 	// stateBytes covers a decoder's tables and one chunk.
@@ -16,7 +16,7 @@ const (
 	// gzipRatio is the largest compression ratio of DEFLATE.
 	gzipRatio = 1032
 	// zstdStreamBytes bounds the memory of a zstd decoder that first tries to decompress a payload
-	// at once, and then falls back to streaming with a window.
+	// in one call, and then falls back to streaming with a window.
 	zstdStreamBytes = zstdWhole + zstdWindow + 2<<20
 	// StoredDecodeBytes bounds the decoder's memory for a stored batch, for callers that must
 	// reserve it before they read the batch. A Snappy block, or a zstd window above 8 MiB, may need
@@ -111,7 +111,7 @@ func decoderMemory(c Codec, payload []byte, limit int) int {
 		}
 		var h zstd.Header
 		if h.Decode(payload) == nil && windowOf(&h) > zstdWindow {
-			return zstdWhole + 2*min(limit, zstdMaxWhole) // the decoder grows its output before it refuses
+			return zstdWhole + 2*min(limit, zstdMaxWhole) // the decoder grows its output before it fails
 		}
 		return zstdStreamBytes
 	}
@@ -121,7 +121,7 @@ func decoderMemory(c Codec, payload []byte, limit int) int {
 // largestSnappyBlock is the largest decompressed size that a block of the payload declares.
 func largestSnappyBlock(p []byte) int {
 	declared := func(block []byte) int {
-		n, _ := s2.DecodedLen(block) // the decoder refuses a wrong block before it allocates
+		n, _ := s2.DecodedLen(block) // the decoder rejects an invalid block before it allocates
 		return min(n, snappyRatio*min(len(block), formatLimit/snappyRatio))
 	}
 	if !isXerial(p) {

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// coldAllocs is what f allocates when the pools are empty.
+// coldAllocs returns how many bytes f allocates when the pools are empty.
 func coldAllocs(f func()) int {
 	runtime.GC()
 	runtime.GC()

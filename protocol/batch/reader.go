@@ -38,7 +38,8 @@ type Reader struct {
 	logAppendTime bool
 }
 
-// NewReader makes a reader that refuses batches that decompress to more than maxDecompressed bytes (0: the format's limit).
+// NewReader returns a reader that rejects batches that decompress to more than maxDecompressed
+// bytes (0: the format's limit).
 func NewReader(maxDecompressed int) *Reader { return &Reader{limit: maxDecompressed} }
 
 // Reset starts over with b, whose bytes must stay as they are until the next Reset or Close. b must have passed Next or
@@ -57,7 +58,8 @@ func (r *Reader) Reset(b Batch) error {
 	return r.err
 }
 
-// Next goes to the next record; false at the end and on an error, which Err tells.
+// Next advances to the next record. It returns false at the end of the batch or on an error, which
+// Err then returns.
 func (r *Reader) Next() bool {
 	size, ok := r.nextSize()
 	return ok && r.readWholeRecord(size)
@@ -147,9 +149,9 @@ func (r *Reader) parse(body []byte) error {
 	return nil
 }
 
-// EveryKey reports whether test accepts every record of an uncompressed payload. It hands test the
-// key, and the headers as they are stored, and is faster than a Reader because it decodes nothing
-// else. It returns false at a malformed record; a Reader then says what is wrong.
+// EveryKey reports whether test accepts every record of an uncompressed payload. It passes test the
+// key and the encoded headers, and is faster than a Reader because it decodes nothing else. It
+// returns false at a malformed record; use a Reader to get the error.
 func EveryKey(payload []byte, test func(key, headers []byte) bool) bool {
 	for records := (cursor{p: payload}); len(records.p) > 0; {
 		c := cursor{p: records.field()}
@@ -169,10 +171,10 @@ func EveryKey(payload []byte, test func(key, headers []byte) bool) bool {
 // Clone makes a copy that stays.
 func (r *Reader) Record() *Record { return &r.rec }
 
-// Err is what ended the walk early: an *InvalidError, or nil.
+// Err returns the error that ended the iteration early: an *InvalidError, or nil.
 func (r *Reader) Err() error { return r.err }
 
-// Close gives the pooled memory back. The reader can be used again after Reset.
+// Close releases the pooled memory. The reader can be used again after Reset.
 func (r *Reader) Close() {
 	r.s.close()
 	r.rec = Record{Headers: reusableHeaders(r.rec.Headers)}

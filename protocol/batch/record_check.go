@@ -7,19 +7,20 @@ import (
 
 // RecordCheck is a rule about the content of records, such as their schema.
 type RecordCheck interface {
-	// Check returns why a record is refused, or nil. The arguments are valid during the call. An
-	// error that wraps ErrUndecided ends the batch's validation and is returned as it is.
+	// Check returns the reason why a record is rejected, or nil. The arguments are valid only
+	// during the call. An error that wraps ErrUndecided ends the batch's validation and is returned
+	// unchanged.
 	Check(key, value []byte, headers []Header) error
 	// Bytes is the most memory that Check uses at a time. If a record needs more, Check raises this
 	// value and returns ErrUndecided.
 	Bytes() int
-	// Needs says which parts of a key and a value decide the outcome for a record without headers.
-	// If a record has the same parts as the last one that Check accepted, Check need not be called
-	// for it.
+	// Needs returns the parts of a key and a value that determine the result for a record without
+	// headers. If a record has the same parts as the last one that Check accepted, Check need not
+	// be called for it.
 	Needs() (key, value Need)
 }
 
-// Need says which part of a key or value a RecordCheck must see.
+// Need specifies which part of a key or value a RecordCheck must see.
 type Need uint64
 
 // The values of Need. Each is a bit mask for the result of prefixOf, which never sets the highest
@@ -44,13 +45,13 @@ func prefixOf(b []byte) Need {
 // key or value on which that result depended.
 type lastAcceptedPart struct{ need, prefix Need }
 
-// ErrUndecided says that a RecordCheck cannot accept or refuse a record yet, for example because it
-// needs more memory. The batch is unchanged, and the caller may validate it again.
+// ErrUndecided indicates that a RecordCheck cannot accept or reject a record yet, for example
+// because it needs more memory. The batch is unchanged, and the caller may validate it again.
 var ErrUndecided = errors.New("the records cannot be validated at the moment")
 
 const (
-	// checkedRecordBytes bounds a decompressed record that a RecordCheck needs in one piece, unless
-	// max.message.bytes is more.
+	// checkedRecordBytes bounds the size of a decompressed record, which a RecordCheck needs in
+	// contiguous memory, unless max.message.bytes is larger.
 	checkedRecordBytes = 8 << 20
 	// maxCheckedHeaders bounds the headers of a checked record. In memory, a header takes 24 times
 	// its smallest encoded size.
@@ -121,7 +122,8 @@ func (c *checker) takeRecord(s *stream) ([]byte, error) {
 	return s.take(int(size))
 }
 
-// rejectContent notes a RecordCheck's refusal of the current record. It returns ErrUndecided.
+// rejectContent records that the RecordCheck has rejected the current record. If err wraps
+// ErrUndecided, it returns err instead.
 func (c *checker) rejectContent(err error) error {
 	if errors.Is(err, ErrUndecided) {
 		return err

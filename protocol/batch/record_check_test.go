@@ -8,11 +8,12 @@ import (
 	"testing"
 )
 
-// recordingCheck keeps what it is shown, and answers for the value "bad".
+// recordingCheck is a RecordCheck that saves the records that it sees, and returns its error for
+// the value "bad".
 type recordingCheck struct {
 	seen []Record
 	bad  error
-	// prefixes makes it ask only for those of values.
+	// prefixes makes it need only the prefixes of values.
 	prefixes bool
 }
 
@@ -139,7 +140,7 @@ func TestRecordCheckGetsNoRecordAboveMemoryEstimate(t *testing.T) {
 	}
 }
 
-// A check that refuses nothing changes no verdict.
+// A RecordCheck that rejects nothing does not change the result of validation.
 func FuzzRecordCheck(f *testing.F) {
 	f.Add(checkedBatch(f, None, []Record{{Key: []byte("k"), Value: []byte("v")}, {}}).Payload(), uint8(2))
 	f.Add(checkedBatch(f, None, []Record{{Headers: []Header{{[]byte("a"), nil}}}}).Payload(), uint8(1))

@@ -16,11 +16,11 @@ const (
 	badHeader  = "record header has no key"
 )
 
-// parseSummary reads the record that begins p. n is its size in bytes with its length; 0 when p ends inside it. bad is the
-// reason if the record is malformed.
+// parseSummary parses the record at the start of p. n is its size in bytes, including its length
+// prefix, or 0 if p ends inside it. bad is the reason if the record is malformed.
 //
-// Nearly every record has lengths below 8192 and no headers: those are read here, with numbers of at most two bytes, and
-// all others by parseSummarySlow.
+// Nearly every record has lengths below 8192 and no headers. Those are parsed here, with varints of
+// at most two bytes, and all others by parseSummarySlow.
 func parseSummary(p []byte) (h recordSummary, n int, bad string) {
 	size, at := shortVarint(p, 0)
 	n = at + int(size>>1)
@@ -67,7 +67,7 @@ func shortVarint(p []byte, at int) (u uint32, next int) {
 	return 0, 0
 }
 
-// parseSummarySlow is parseSummary for all records.
+// parseSummarySlow is like parseSummary, but handles every record itself.
 func parseSummarySlow(p []byte) (h recordSummary, n int, bad string) {
 	size, at := varint32(p)
 	if at <= 0 {

@@ -165,8 +165,8 @@ func (s *stream) gather(n int) ([]byte, error) {
 	return s.scratch, nil
 }
 
-// recordSize reads the length of the next record, so that one that is too large is refused before
-// it is decompressed.
+// recordSize reads the length of the next record, so that an oversized record is rejected before it
+// is decompressed.
 func (s *stream) recordSize() (int32, error) {
 	size, err := s.varint32()
 	if err != nil {

@@ -6,8 +6,8 @@ import (
 	"math"
 )
 
-// The functions of this file make batches for a log that copies another one. Unlike AdmitLegacy,
-// they keep the offsets, and no rule of a topic applies.
+// The functions in this file build batches for a log that ingests the records of another log.
+// Unlike AdmitLegacy, they keep the offsets, and apply none of the topic's rules.
 
 // plainRunBytes bounds the uncompressed messages that become one batch, so that a consumer with a
 // small fetch size is not sent much more than the source would send.
@@ -144,8 +144,8 @@ func eachWrapped(wrapper *legacyRecord, visit func(offset int64, m *legacyRecord
 	}
 }
 
-// NewFiller returns a batch without records that takes the offsets [from, to). A batch spans 2^31
-// offsets at most, so for a longer range it takes the last ones.
+// NewFiller returns a batch without records that covers the offsets [from, to). A batch spans at
+// most 2^31 offsets, so for a longer range it covers the last ones.
 func NewFiller(from, to int64, epoch int32) Batch {
 	from = max(from, to-math.MaxInt32)
 	w := NewBuilder(BuilderOptions{BaseOffset: from, LeaderEpoch: epoch})
@@ -157,8 +157,8 @@ func NewFiller(from, to int64, epoch int32) Batch {
 	return b
 }
 
-// IsFiller reports whether b was made by NewFiller to fill a gap in the offsets. A batch that compaction
-// has emptied has no records either, but it keeps its timestamp.
+// IsFiller reports whether b was made by NewFiller to fill a gap in the offsets. A batch that
+// compaction has emptied has no records either, but it keeps its timestamp.
 func (b Batch) IsFiller() bool { return b.RecordCount() == 0 && b.MaxTimestamp() < 0 }
 
 // Tail returns a new batch with the offsets of b from the given one on, which must lie within b.

@@ -2,15 +2,15 @@ package batch
 
 import "encoding/binary"
 
-// fastPathBytes is what skipValidRecordsFast reads of a record's start without looking at its size: a
-// size of two bytes, the attributes and one word.
+// fastPathBytes is how much of a record's beginning skipValidRecordsFast reads before it checks the
+// record's size: a size of two bytes, the attributes and one word.
 const fastPathBytes = 11
 
 // skipValidRecordsFast is the fast path of validation. It skips the records at the start of p that
-// are usual and valid, up to the count-th record of the batch, and returns the rest. A usual record
-// has no headers, only varints of at most two bytes, and nothing that a RecordCheck must see. The
-// fast path refuses nothing: checkRecords examines the record at which the fast path stops. Being
-// one loop without calls makes the fast path twice as fast as checkRecords.
+// are typical and valid, up to the count-th record of the batch, and returns the rest. A typical
+// record has no headers, only varints of at most two bytes, and nothing that a RecordCheck must
+// see. The fast path rejects nothing: checkRecords examines the record at which it stops. As a
+// single loop without calls, it is twice as fast as checkRecords.
 func (c *checker) skipValidRecordsFast(p []byte, count int32) []byte {
 	offset, end := uint64(c.index)<<1, uint64(count)<<1 // zigzag, as all numbers here
 	passed := ^uint64(0)                                // the last timestamp delta

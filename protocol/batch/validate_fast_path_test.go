@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// checkFastPath holds skim against the general parser, and returns how many records it passed.
+// checkFastPath compares the fast path with the general parser, and returns how many records the
+// fast path accepted.
 func checkFastPath(t *testing.T, payload []byte, count int32, compacted bool) int32 {
 	t.Helper()
 	fast := checker{bounds: timeBounds{900, 1100}, baseTimestamp: 1000, compacted: compacted, maxTimestamp: noTimestamp}

@@ -6,14 +6,15 @@ import (
 	"time"
 )
 
-// maxRecordErrors bounds how many refused records are named, so that a batch of a million wrong records does not make an
-// answer larger than itself.
+// maxRecordErrors bounds how many rejected records an error lists, so that a batch of a million
+// invalid records does not cause a response that is larger than the batch.
 const maxRecordErrors = 256
 
 // noTimestamp is the timestamp of a record that has none.
 const noTimestamp = -1
 
-// timeBounds are the timestamps in ms since 1970 that a topic admits, both ends inclusive.
+// timeBounds is the range of timestamps, in ms since 1970, that a topic accepts. Both ends are
+// inclusive.
 type timeBounds struct {
 	first, last int64
 }
@@ -56,7 +57,7 @@ type checker struct {
 	maxTimestamp int64
 
 	errs             []RecordError
-	rejectedCount    int // how many records were refused
+	rejectedCount    int // how many records were rejected
 	invalidTimestamp bool
 }
 
@@ -123,7 +124,8 @@ func (c *checker) checkRecords(s *stream, count int32) error {
 	return nil
 }
 
-// skipValidRecords takes the fast way, unless that could pass a record above the stream's limit.
+// skipValidRecords uses the fast path, unless that could accept a record above the stream's size
+// limit.
 func (c *checker) skipValidRecords(s *stream, count int32) {
 	const largestSkipped = 1<<13 - 1 // a length of two bytes
 	if s.maxRecord == 0 || s.maxRecord >= largestSkipped {
@@ -144,7 +146,7 @@ func (c *checker) checkRecord(h recordSummary) {
 	c.index++
 }
 
-// reject notes the first reason for which the current record is refused, in Kafka's order.
+// reject records the first reason, in Kafka's order, for which the current record is invalid.
 func (c *checker) reject(wrongOffset, noKey bool, ts int64) {
 	message := ""
 	switch {
@@ -162,7 +164,7 @@ func (c *checker) reject(wrongOffset, noKey bool, ts int64) {
 	}
 }
 
-// rejectedRecordsError is the error for the records that were refused.
+// rejectedRecordsError returns the error for the rejected records, or nil if there are none.
 func (c *checker) rejectedRecordsError() error {
 	if c.rejectedCount == 0 {
 		return nil

@@ -5,9 +5,10 @@ import (
 	"math/bits"
 )
 
-// The variable-length integers of KIP-98: zigzag, then seven bits a byte, least significant first. A reader returns the
-// bytes taken: 0 when p ends inside the number, less than 0 when it is longer than its type allows (five bytes for 32
-// bits, ten for 64), which Java clients refuse to read.
+// The variable-length integers of KIP-98: zigzag encoding, then seven bits per byte, least
+// significant first. The decoding functions return the number of bytes read: 0 if p ends inside the
+// number, and less than 0 if it is longer than its type allows (five bytes for 32 bits, ten for
+// 64), which Java clients reject.
 
 func varint32(p []byte) (int32, int) {
 	if len(p) > 0 && p[0] < 0x80 {

@@ -1,12 +1,15 @@
-// Package errorstats counts what a broker's clients get: every refusal on any port, and the writes to
-// each topic.
+// Package errorstats counts the errors that a broker returns to its clients on any port, and each
+// producer's writes to each topic.
 //
-// Checks for known causes miss the causes that nobody has thought of, although the broker itself
-// sends the errors. So health also begins here, from the effect. ClassOf says whose fault a reason
-// is, and the Counters reports the refusals that go on.
+// Health checks for known causes miss the causes that nobody has anticipated, although the broker
+// itself sends the resulting errors. So health checks also start from these errors. ClassOf
+// attributes an error to the cluster, the client or the normal course of the protocol. Counters
+// groups repeated errors into streaks, and reports the streaks that persist. It also keeps the
+// recent authorization failures and the statistics of each producer.
 //
-// Clients choose the names that are counted. So each login, or each address without a login, has a
-// bounded number of entries. Refusals beyond that are still counted, without their names as a key.
+// Clients choose the names that are counted. So each principal, or each address of an
+// unauthenticated client, has a bounded number of entries. Errors beyond that bound are still
+// counted, but not by name.
 package errorstats
 
 import (
@@ -25,7 +28,7 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Connect stands for the request in refusals before a login.
+// Connect is the request name of errors that occur before authentication.
 const Connect = "Connect"
 
 const produce = "Produce"
@@ -36,20 +39,20 @@ const (
 	sweepInterval                  = 5 * time.Second
 )
 
-// Caller is a client, as far as it is known.
+// Caller identifies a client, as far as the broker knows it.
 type Caller struct {
-	Principal string // "" without a login; after a failed one, the claimed user if that exists
+	Principal string // "" if unauthenticated; after a failed attempt, the claimed user if it exists
 	Host      netip.Addr
 	ClientID  string
 }
 
-// ClientError is one error that a client got.
+// ClientError is one error that the broker returned to a client.
 type ClientError struct {
 	Caller
 	// Request and Error name the API and the error. Neither may be a text that the client chose.
 	Request, Error string
 	Class          Class
-	Reason         string // the broker's own words, without secrets or records
+	Reason         string // the broker's explanation, without secrets or records
 	Handshake      bool   // a TLS handshake has failed
 	BatchTooLarge  bool   // the cause is an oversized batch, whichever error the client received
 
@@ -57,20 +60,20 @@ type ClientError struct {
 	Name                string // of anything else, such as a subject of the registry
 	Partition           int32
 	MissingPermission   Permission // zero unless the request failed authorization
-	// WritesTo is the id of Topic if that exists and a write to it was refused.
+	// WritesTo is the id of Topic if the topic exists and a write to it was rejected.
 	WritesTo uuid.UUID
-	Waited   time.Duration // for the answer
+	Waited   time.Duration // for the response
 }
 
-// IsFencing reports whether a transactional producer has lost its epoch. Once is a step of each
-// deployment. But two instances with one id take turns, and learn of it at any of their requests,
-// so these refusals are counted by the transactional id alone.
+// IsFencing reports whether a transactional producer has been fenced. That happens once in every
+// deployment. But two instances with the same transactional id fence each other repeatedly, and
+// find out at any of their requests, so these errors are counted by the transactional id alone.
 func (r *ClientError) IsFencing() bool {
 	return r.TxnID != "" && (r.Error == "PRODUCER_FENCED" || r.Error == "INVALID_PRODUCER_EPOCH")
 }
 
-// streakKey is what the refusals of one streak have in common. After a login it lacks client ids,
-// addresses and transactional ids, which many applications take anew at each attempt.
+// streakKey is what the errors of one streak have in common. After authentication it excludes
+// client ids, addresses and transactional ids, which many applications change with each attempt.
 type streakKey struct {
 	request, error string
 	class          Class
@@ -80,7 +83,7 @@ type streakKey struct {
 	fencedID       string // see IsFencing
 }
 
-// owner is who is charged for an entry: a login, or else an address.
+// owner identifies who is charged for an entry: a principal, or else an address.
 type owner struct {
 	principal string
 	host      netip.Addr
@@ -102,7 +105,8 @@ func (s ownerCounts) release(o owner) {
 	}
 }
 
-// Counters holds one broker's counts. A nil Counters counts nothing. It runs no goroutine.
+// Counters holds one broker's error and write statistics. A nil *Counters counts nothing. It runs
+// no goroutine.
 type Counters struct {
 	// HasUser reports whether a principal is a user with a password. Set it before the first use.
 	HasUser func(principal string) bool
@@ -121,7 +125,7 @@ type Counters struct {
 	swept          time.Time
 }
 
-// NewCounters returns a Counters without counts.
+// NewCounters returns empty Counters, and registers their metric.
 func NewCounters(now func() time.Time, log *slog.Logger, registry prometheus.Registerer) *Counters {
 	l := &Counters{now: now, log: log, named: map[streakKey]*streak{}, unnamed: map[streakKey]*streak{}, ownerCounts: ownerCounts{}}
 	l.producers.all, l.producers.ownerCounts = map[producerKey]*producerEntry{}, ownerCounts{}
@@ -135,8 +139,9 @@ func NewCounters(now func() time.Time, log *slog.Logger, registry prometheus.Reg
 	return l
 }
 
-// AddRejectedConn counts a connection or a login that is refused. A failed login keeps its name only if
-// that user exists: a stranger can invent any number of names, and a name may be a misplaced password.
+// AddRejectedConn counts a rejected connection or a failed authentication. A failed authentication
+// keeps its user name only if that user exists: an unauthenticated client can invent any number of
+// names, and a name may be a misplaced password.
 func (l *Counters) AddRejectedConn(who Caller, name, reason string) {
 	if l != nil && name == AuthFailed && who.Principal != "" && (l.HasUser == nil || !l.HasUser(who.Principal)) {
 		who.Principal = ""
@@ -144,12 +149,12 @@ func (l *Counters) AddRejectedConn(who Caller, name, reason string) {
 	l.Add(ClientError{Caller: who, Request: Connect, Error: name, Class: ClassOf(Connect, name), Reason: reason})
 }
 
-// AddFailedHandshake counts a TLS handshake that either side has refused.
+// AddFailedHandshake counts a TLS handshake that either side has rejected.
 func (l *Counters) AddFailedHandshake(who Caller, reason string) {
 	l.Add(ClientError{Caller: who, Request: Connect, Error: AuthFailed, Class: ClientFault, Reason: reason, Handshake: true})
 }
 
-// Add counts a refusal.
+// Add counts an error.
 func (l *Counters) Add(r ClientError) {
 	if l == nil {
 		return
@@ -177,7 +182,8 @@ func (l *Counters) Add(r ClientError) {
 	}
 }
 
-// addLocked returns the refusal's own streak, if it has one, and whether a streak has now lasted.
+// addLocked returns the streak for the error's names, if there is one, and whether a streak has
+// just become persistent.
 func (l *Counters) addLocked(now time.Time, r *ClientError) (own *streak, began bool) {
 	if now.Sub(l.swept).Abs() >= sweepInterval {
 		l.sweepLocked(now)
@@ -196,7 +202,8 @@ func (l *Counters) addLocked(now time.Time, r *ClientError) (own *streak, began 
 	key := streakKey{request: r.Request, error: r.Error, class: r.Class, handshake: r.Handshake}
 	own = l.namedLocked(key, r)
 	continues := own != nil && add(own).Count > 1
-	// Each failover has steps for many names, and each topic is unknown before it is created.
+	// Some errors are normal for many names at a time: every failover causes ExpectedOnce errors,
+	// and every topic is unknown before it is created.
 	if continues || r.Class == ExpectedOnce || r.Error == unknownTopic {
 		return own, began
 	}
@@ -207,14 +214,14 @@ func (l *Counters) addLocked(now time.Time, r *ClientError) (own *streak, began 
 	return own, began
 }
 
-// namedLocked finds or makes the streak for a refusal's names. It returns nil if there is no room.
+// namedLocked finds or creates the streak for an error's names. It returns nil if there is no room.
 func (l *Counters) namedLocked(key streakKey, r *ClientError) *streak {
 	key.who.Principal, key.topic, key.group = r.Principal, r.Topic, r.Group
 	o := r.owner()
 	switch {
 	case r.IsFencing():
 		key = streakKey{fencedID: r.TxnID}
-	case r.Request == Connect && r.Principal == "": // only the client tells these apart, and anybody can cause them
+	case r.Request == Connect && r.Principal == "": // only the caller distinguishes these, and anybody can cause them
 		key.who, o = r.Caller, owner{}
 	}
 	if l.named[key] == nil && l.ownerCounts[o] < maxStreaksPerOwner && len(l.named) < maxStreaks {
@@ -235,13 +242,14 @@ func (l *Counters) sweepLocked(now time.Time) {
 	}
 }
 
-// Persistent lists the refusals that go on: the cluster's first, and then the oldest.
+// Persistent lists the streaks of errors that have continued long enough to be reported: the
+// cluster's faults first, and then the oldest first.
 func (l *Counters) Persistent() []Streak {
 	return l.list(func(s *streak, _ time.Duration) bool { return s.persistent })
 }
 
-// Pending lists the refusals that may yet last. After a restart or a change of leaders, they show
-// that the trouble which another ledger has reported is not over.
+// Pending lists the streaks that may yet become persistent. After a restart or a leader change,
+// they show that a problem which other Counters have reported is not over.
 func (l *Counters) Pending() []Streak {
 	return l.list(func(s *streak, ago time.Duration) bool { return !s.persistent && ago <= max(ReportAfter/2, 2*s.gap) })
 }
@@ -267,14 +275,15 @@ func (l *Counters) list(chosen func(s *streak, ago time.Duration) bool) (all []S
 	return all
 }
 
-// sanitized returns a copy of bounded size that can be shown.
+// sanitized returns a truncated copy that is safe to display.
 func (c Caller) sanitized() Caller {
 	return Caller{printable(c.Principal, maxName), c.Host, printable(c.ClientID, maxName)}
 }
 
 func truncate(s string, n int) string { return s[:min(len(s), n)] }
 
-// printable copies the start of a text, without the characters that would steer a terminal.
+// printable returns the first n bytes of a text, with control and other unprintable characters
+// replaced.
 func printable(s string, n int) string {
 	return strings.Clone(strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {

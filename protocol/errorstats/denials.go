@@ -21,7 +21,7 @@ type Permission struct {
 	DenyACL                 string // the AddDenial ACL that matched; empty if no ACL matched
 }
 
-// Denial describes the requests of one user that failed for lack of one permission. Unlike a
+// Denial describes the requests of one user that failed because of one missing permission. Unlike a
 // Streak, it is listed from the first request, because many programs exit at that point.
 type Denial struct {
 	Caller // of the last request, as are Groups and Request

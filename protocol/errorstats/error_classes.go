@@ -7,29 +7,31 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// Class says whose fault a refusal is, and so when it is reported.
+// Class attributes an error to the cluster, the client or the protocol, and so determines when it
+// is reported.
 type Class uint8
 
-// The classes. A reason that the table lacks is the cluster's.
+// The error classes. An error that ClassOf does not list is a ClusterFault.
 const (
 	// ClusterFault is a failure of the cluster.
 	ClusterFault Class = iota
-	// Transient is a failure of the cluster that every failover causes for a moment. Clients retry it
-	// at once, so it counts only while it has no pause.
+	// Transient is a failure of the cluster that every failover causes briefly. Clients retry it
+	// immediately, so it is reported only while it repeats without a gap.
 	Transient
 	// ClientFault is a client's own error, or a limit that an operator has set.
 	ClientFault
-	// ExpectedOnce is a step of the protocol that a client takes once, such as finding a new leader. It is
-	// the client's error if one client gets it for one thing without a pause.
+	// ExpectedOnce is a step of the protocol that a client normally takes once, such as finding a
+	// new leader. It is the client's fault if one client keeps getting it for one resource without
+	// a gap.
 	ExpectedOnce
-	// Expected is an ordinary step of the protocol, or the answer to a question.
+	// Expected is a normal step of the protocol, or a valid result of an admin query.
 	Expected
-	// DeniedListing is an administrative listing that the user may not see. UIs and exporters ask for
-	// all that they could show, and work without it, so it is counted but never reported.
+	// DeniedListing is an administrative listing that the user may not see. UIs and exporters ask
+	// for all that they could show, and work without it, so it is counted but never reported.
 	DeniedListing
 )
 
-// IsClusterFault reports whether the cluster itself keeps the client from its work.
+// IsClusterFault reports whether the cluster, and not the client, causes errors of this class.
 func (c Class) IsClusterFault() bool { return c == ClusterFault || c == Transient }
 
 // String is the class as a label of the metric.
@@ -37,16 +39,16 @@ func (c Class) String() string {
 	return [...]string{"cluster", "cluster", "client", "step", "step", "client"}[c]
 }
 
-// Refusals for which Kafka's protocol has no error code.
+// The names of errors for which Kafka's protocol has no error code.
 const (
 	AuthFailed        = "LOGIN_FAILED"
 	ConnectionLimit   = "CONNECTION_LIMIT" // one that an operator has set
 	NoFileDescriptors = "NO_FILE_DESCRIPTORS"
 	PreauthEvicted    = "TOO_MANY_LOGINS"
-	BadRequest        = "CONNECTION_CLOSED" // the request cannot be answered, even with an error
+	BadRequest        = "CONNECTION_CLOSED" // the request cannot get a response, not even an error
 )
 
-// KafkaError names one of Kafka's error codes.
+// KafkaError returns the name of one of Kafka's error codes.
 func KafkaError(code int16) string {
 	switch e := kerr.TypedErrorForCode(code); {
 	case e == kerr.NotLeaderForPartition:
@@ -57,10 +59,10 @@ func KafkaError(code int16) string {
 	return "ERROR_" + strconv.Itoa(int(code))
 }
 
-// HTTPError names an HTTP status.
+// HTTPError returns the error name for an HTTP status.
 func HTTPError(status int) string { return "HTTP_" + strconv.Itoa(status) }
 
-// ClassOf is the table of reasons. It takes the names of a request and of its error.
+// ClassOf classifies an error, given the name of the request and the name of the error.
 func ClassOf(request, name string) Class {
 	switch name {
 	case "MEMBER_ID_REQUIRED", "REBALANCE_IN_PROGRESS", "ILLEGAL_GENERATION", "FENCED_MEMBER_EPOCH", "STALE_MEMBER_EPOCH",
@@ -69,7 +71,7 @@ func ClassOf(request, name string) Class {
 		"SHARE_SESSION_NOT_FOUND", "INVALID_SHARE_SESSION_EPOCH", "UNKNOWN_SUBSCRIPTION_ID",
 		"TOPIC_ALREADY_EXISTS", "ELECTION_NOT_NEEDED", "NO_REASSIGNMENT_IN_PROGRESS", "REPLICA_NOT_AVAILABLE",
 		"RESOURCE_NOT_FOUND", "TRANSACTIONAL_ID_NOT_FOUND",
-		"SASL_AUTHENTICATION_FAILED": // counted as AuthFailed, with the cause that the client is not told
+		"SASL_AUTHENTICATION_FAILED": // counted as AuthFailed, with the cause that is withheld from the client
 		return Expected
 
 	case "UNSUPPORTED_VERSION":
@@ -119,7 +121,7 @@ func ClassOf(request, name string) Class {
 
 	case "LEADER_NOT_AVAILABLE", "OFFSET_NOT_AVAILABLE", "NOT_ENOUGH_REPLICAS", "NOT_ENOUGH_REPLICAS_AFTER_APPEND",
 		"COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "NOT_CONTROLLER", "REQUEST_TIMED_OUT",
-		"HTTP_500", "HTTP_503", "HTTP_504": // the registry answers 500 while its topic has no leader
+		"HTTP_500", "HTTP_503", "HTTP_504": // the registry returns 500 while its topic has no leader
 		return Transient
 	}
 	if strings.HasPrefix(name, "HTTP_4") {
@@ -137,7 +139,7 @@ func expectedIf(ordinary bool, otherwise Class) Class {
 	return otherwise
 }
 
-// IsAdminQuery reports whether a request only asks about the cluster, as admin tools do.
+// IsAdminQuery reports whether a request only describes or lists resources, as admin tools do.
 func IsAdminQuery(request string) bool {
 	return strings.Contains(request, "Describe") || strings.Contains(request, "List") && request != "ListOffsets"
 }

@@ -12,22 +12,22 @@ import (
 
 const (
 	maxProducersPerOwner, maxProducers = 2048, 16384
-	// A writer is forgotten after producerTTL without a write. Where room is short, those that have
-	// been silent for producerIdleTime give way.
+	// A producer's statistics expire after producerTTL without a write. When the table is full,
+	// producers that have been idle for producerIdleTime are evicted.
 	producerTTL, producerIdleTime = 7 * 24 * time.Hour, time.Minute
 
 	// Rates are taken over the last rateSlots slots of slotSeconds each.
 	rateSlots, slotSeconds = 6, 10
 )
 
-// ProducerStats is what one client has written to one topic on this broker.
+// ProducerStats counts what one client has written to one topic on this broker.
 type ProducerStats struct {
 	Caller
 	Topic                      uuid.UUID
 	Records, Bytes, ErrorCount int64
-	RecordRate, ByteRate       float64 // a second, over about the last minute
+	RecordRate, ByteRate       float64 // per second, over about the last minute
 	LastWrite, LastErrorAt     time.Time
-	Error                      string // of the last refusal
+	Error                      string // the name of the last error
 	Throttles                  int64  // the batches after which a quota has made it wait
 	LastThrottle               time.Time
 	Acks                       int16 // of the last write
@@ -50,7 +50,8 @@ type producerEntry struct {
 	mu sync.Mutex
 	ProducerStats
 	slots [rateSlots]struct{ number, records, bytes int64 }
-	// failing is the streak in which the cluster last failed this writer, in the partition failed.
+	// failing is the streak of the last error that the cluster caused for this producer, and failed
+	// is that error's partition.
 	failing *streak
 	failed  int32
 }
@@ -59,10 +60,11 @@ type producerTable struct {
 	mu            sync.RWMutex
 	all           map[producerKey]*producerEntry
 	ownerCounts   ownerCounts
-	swept, missed time.Time // missed: when a writer last found no room
+	swept, missed time.Time // missed: when a new producer last did not fit
 }
 
-// ProducerCache spares a connection the search for its writer, and so a lock that all connections share.
+// ProducerCache caches a connection's producer entry, which saves a lookup under a lock that all
+// connections share.
 type ProducerCache struct{ last atomic.Pointer[producerEntry] }
 
 // Write is a batch that a partition has accepted.
@@ -75,7 +77,7 @@ type Write struct {
 	Acks           int16
 }
 
-// AddWrite counts a write. It allocates only for a writer that is new.
+// AddWrite counts a successful write. It allocates only for a new producer.
 func (l *Counters) AddWrite(cache *ProducerCache, who Caller, b Write) {
 	if l == nil {
 		return
@@ -94,7 +96,7 @@ func (l *Counters) AddWrite(cache *ProducerCache, who Caller, b Write) {
 	}
 }
 
-// add returns the streak that the write has disproved, if any.
+// add counts a write, and returns the streak from which the write shows a recovery, if any.
 func (w *producerEntry) add(b Write) (recovered *streak) {
 	number := b.At.Unix() / slotSeconds
 	w.mu.Lock()
@@ -127,7 +129,7 @@ func (t *producerTable) addError(now time.Time, who Caller, r *ClientError, s *s
 	}
 }
 
-// find returns a writer, which it makes if necessary. It returns nil if there is no room.
+// find returns a producer's entry, and creates it if necessary. It returns nil if there is no room.
 func (t *producerTable) find(now time.Time, key producerKey) *producerEntry {
 	t.mu.RLock()
 	w := t.all[key]
@@ -158,8 +160,7 @@ func (t *producerTable) fullLocked(o owner) bool {
 	return t.ownerCounts[o] >= maxProducersPerOwner || len(t.all) >= maxProducers
 }
 
-// makeRoomLocked drops the half of the idle writers that has been silent longest, among those whose
-// owners have no room.
+// makeRoomLocked evicts the older half of the idle producers whose owners have no room left.
 func (t *producerTable) makeRoomLocked(now time.Time) {
 	type candidate struct {
 		*producerEntry
@@ -186,8 +187,8 @@ func (w *producerEntry) lastSeen() time.Time {
 	return slices.MaxFunc([]time.Time{w.first, w.LastWrite, w.LastErrorAt}, time.Time.Compare)
 }
 
-// Producers lists the writers of the chosen topics. The list is partial if a writer of any topic has
-// lately found no room.
+// Producers lists the producers of the chosen topics. The list is partial if a producer of any
+// topic has recently not fitted in the table.
 func (l *Counters) Producers(chosen func(uuid.UUID) bool) (all []ProducerStats, partial bool) {
 	now, t := l.now(), &l.producers
 	t.mu.RLock()

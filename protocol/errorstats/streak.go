@@ -5,49 +5,51 @@ import (
 	"time"
 )
 
-// ReportAfter is how long refusals must go on until they are reported.
+// ReportAfter is how long errors must continue before they are reported.
 const ReportAfter = time.Minute
 
-// The longest pause between two refusals of a streak that is not reported yet.
+// The longest gap between two errors of a streak that has not been reported yet.
 const (
-	retryGap        = 12 * time.Second  // Passing and ExpectedOnce: longer than clients back off
-	variousNamesGap = 30 * time.Second  // refusals that are about another name each time
+	retryGap        = 12 * time.Second  // Transient and ExpectedOnce: longer than clients back off
+	variousNamesGap = 30 * time.Second  // errors that concern a different name each time
 	defaultGap      = 90 * time.Second  // allows for a job that runs every minute
-	writeGap        = 330 * time.Second // a refused record may be lost, so rare ones count too
+	writeGap        = 330 * time.Second // a rejected record may be lost, so rare errors count too
 )
 
 const (
-	// A reported streak ends after three of its own pauses without a refusal, within these bounds.
-	// The upper one outlasts the five minutes for which Kubernetes delays a crashing container.
+	// A reported streak ends when three times its usual gap has passed without an error, within
+	// these bounds. The upper bound exceeds the five minutes for which Kubernetes delays the
+	// restart of a crashing container.
 	minSilence, maxSilence = 15 * time.Second, writeGap
-	// It is Current for two of its pauses, within these bounds.
+	// A streak is Current for twice its usual gap, within these bounds.
 	minCurrent, maxCurrent = 3 * time.Second, time.Minute
 
 	maxClients = 3
 )
 
-// Streak describes a run of equal refusals.
+// Streak describes a series of identical errors.
 type Streak struct {
 	ClientError          // the last one
 	Clients     []Caller // the last few, the newest first
 	Count       int64
-	For         time.Duration // from the first refusal to the last
+	For         time.Duration // from the first error to the last
 	Ago         time.Duration // since the last
-	// Various says that the refusals were about various topics, groups or logins.
+	// Various indicates that the errors concerned different topics, groups or principals.
 	Various bool
-	// Current says that nothing suggests a cure: the next refusal is not overdue, and the refused
-	// partition has taken no write since.
+	// Current indicates that there is no sign of recovery: the next error is not overdue, and the
+	// affected partition has accepted no write since the last error.
 	Current bool
 }
 
-// streak decides when equal refusals have lasted, and when they have ended. Clients retry at very
-// different rates, so both follow the streak's own pauses and not a fixed rate.
+// streak decides when a series of identical errors has become persistent, and when it has ended.
+// Clients retry at very different rates, so both decisions use the streak's own gaps and not a
+// fixed rate.
 type streak struct {
 	Streak
 	owner       owner
 	first, last time.Time
-	// gap is the longest recent time between two refusals. One like it last ended at gapEndedAt,
-	// after countBefore refusals.
+	// gap is the longest recent time between two errors. A gap of similar length last ended at
+	// gapEndedAt, after countBefore errors.
 	gap         time.Duration
 	gapEndedAt  time.Time
 	countBefore int64
@@ -74,7 +76,7 @@ func (s *streak) endedBy(now time.Time) bool {
 	return now.Sub(s.last) > allowed
 }
 
-// isContinuedBy reports whether a refusal with the streak's key continues it.
+// isContinuedBy reports whether an error with the streak's key continues the streak.
 func (s *streak) isContinuedBy(r *ClientError) bool {
 	return r.Class != ExpectedOnce || r.IsFencing() ||
 		r.Caller == s.Caller && r.Partition == s.Partition && r.TxnID == s.TxnID && r.Name == s.Name
@@ -88,15 +90,16 @@ func (s *streak) add(now time.Time, r *ClientError) {
 	case 2*gap >= s.gap:
 		s.gap, s.gapEndedAt, s.countBefore = max(s.gap, gap), now, s.Count
 	case now.Sub(s.gapEndedAt) >= ReportAfter:
-		if !s.persistent { // what came before that pause was a slip
+		if !s.persistent { // the errors before that gap were isolated
 			s.first, s.Count = s.gapEndedAt, s.Count-s.countBefore
 		}
 		s.gap, s.gapEndedAt, s.countBefore = gap, now, s.Count
 	}
 	s.ClientError, s.last, s.recovered = *r, now, false
 	s.Count++
-	// Two or three slips do not last, however far apart they are. Requests that time out leave no
-	// pause, however few they are.
+	// Two or three isolated errors are not persistent, however far apart they are. The time that a
+	// request waited does not count as a gap, so requests that time out are persistent however few
+	// they are.
 	s.For = now.Sub(s.first)
 	s.persistent = s.persistent || s.For >= ReportAfter && s.For > 2*(s.gap-r.Waited.Truncate(time.Second))
 

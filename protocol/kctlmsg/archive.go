@@ -1,7 +1,7 @@
 package kctlmsg
 
-// The requests about the object store. Each broker answers for itself, so a client asks all of
-// them.
+// The requests about the object store. Each broker reports only its own state, so a client asks all
+// of them.
 var (
 	DescribeArchive = Method[ArchiveRequest, ArchiveStatus]{DescribeArchiveKey}
 	// CheckStore tries each operation on the store.
@@ -13,10 +13,10 @@ var (
 // DescribeArchiveKey is the API key of DescribeArchive.
 const DescribeArchiveKey = 10070
 
-// ArchiveRequest asks a broker for the status of tiering and backups. The broker answers without
+// ArchiveRequest asks a broker for the status of tiering and backups. The broker responds without
 // contacting the object store.
 type ArchiveRequest struct {
-	// Topic limits the answer to one topic, and adds its partitions.
+	// Topic limits the response to one topic, and adds its partitions.
 	Topic string `json:"topic,omitempty"`
 }
 
@@ -25,18 +25,19 @@ type ArchiveStatus struct {
 	Failure
 	Broker int32  `json:"broker"`
 	Store  string `json:"store"` // its URL; "": this broker has none
-	// HaltReason says why the broker neither uploads nor deletes local segments: no cluster owns the
-	// store yet, or another cluster owns it.
+	// HaltReason explains why the broker neither uploads nor deletes local segments: no cluster
+	// owns the store yet, or another cluster owns it.
 	HaltReason string `json:"halted,omitempty"`
 	HaltCause  Cause  `json:"halted_by,omitempty"`
-	// Starting says that HaltReason is no failure, but a step of each start: the claim, or its first check.
+	// Starting indicates that the halt is not a failure but a normal step of startup: claiming the
+	// store, or the first check of its owner.
 	Starting bool `json:"starting,omitempty"`
 	// BackupDefault is this broker's value of karst.backup, which may differ between the brokers'
 	// configuration files.
 	BackupDefault bool `json:"backup_default,omitempty"`
-	// Encrypts says whether this broker encrypts new objects. It is nil without a store.
+	// Encrypts indicates whether this broker encrypts new objects. It is nil without a store.
 	Encrypts *bool `json:"encrypts,omitempty"`
-	// Keys has the ids of its keys, of which the first encrypts.
+	// Keys has the ids of the broker's encryption keys. New objects are encrypted with the first.
 	Keys []string `json:"keys,omitempty"`
 	// Topics has all topics that are tiered or backed up, by name.
 	Topics []ArchivedTopic `json:"topics,omitempty"`
@@ -51,13 +52,14 @@ type ArchivedTopic struct {
 	Tiered         bool   `json:"tiered"`
 	Backup         bool   `json:"backup"`
 	PartitionCount int    `json:"partition_count"`
-	// ArchivedBytes covers all partitions of the topic, since every broker's metadata says what
+	// ArchivedBytes covers all partitions of the topic, since every broker's metadata records what
 	// each partition has archived.
 	ArchivedBytes int64 `json:"archived_bytes"`
-	// EraseMs is how long new backups may still have what compaction has removed. It is 0 unless the
-	// topic is compacted.
+	// EraseMs is how long new backups may still contain records that compaction has removed. It is
+	// 0 unless the topic is compacted.
 	EraseMs int64 `json:"erase_ms,omitempty"`
-	// LedPartitions counts the partitions that the answering broker leads. Upload covers only those.
+	// LedPartitions counts the partitions that the responding broker leads. UploadStatus covers
+	// only those.
 	LedPartitions int `json:"led"`
 	UploadStatus
 	Partitions []ArchivedPartition `json:"partitions,omitempty"`
@@ -71,12 +73,12 @@ type UploadStatus struct {
 	// LagMs is how long an upload has been due without being committed. Records are not due while
 	// they wait for enough data to fill an object, or for the next backup.
 	LagMs int64 `json:"lag_ms"`
-	// Error says why the last upload failed, or why the leader serves nobody until it has read from
-	// the store. A success clears it.
+	// Error is the reason why the last upload failed, or why the leader serves no clients until it
+	// has read from the store. A success clears it.
 	Error string `json:"error,omitempty"`
 }
 
-// ArchivedPartition is a partition that the answering broker leads.
+// ArchivedPartition is the archive status of a partition that the responding broker leads.
 type ArchivedPartition struct {
 	Partition     int32 `json:"partition"`
 	LocalStart    int64 `json:"local_start"`  // the first offset on the leader's disk
@@ -98,7 +100,7 @@ type StoreStep struct {
 	Operation string `json:"operation"` // such as put, get, list, delete, owner
 	Ms        int64  `json:"ms"`
 	Error     string `json:"error,omitempty"`
-	// Permission is what the store refused, such as s3:PutObject.
+	// Permission is the permission that the store denied, such as s3:PutObject.
 	Permission string `json:"permission,omitempty"`
 	Skipped    bool   `json:"skipped,omitempty"` // not tried, because an earlier step failed
 }
@@ -110,11 +112,12 @@ type ClaimStoreRequest struct {
 	OtherLosesStore bool `json:"other_loses_store,omitempty"`
 }
 
-// ClaimStoreResponse reports the result of a ClaimStoreRequest, or what the result would be in a dry run.
+// ClaimStoreResponse reports the result of a ClaimStoreRequest, or what the result would be in a
+// dry run.
 type ClaimStoreResponse struct {
 	Failure
 	Store string `json:"store"`
-	// AlreadyOwned says that the cluster owned the store, so that nothing changed.
+	// AlreadyOwned indicates that the cluster already owned the store, so that nothing changed.
 	AlreadyOwned bool   `json:"already,omitempty"`
 	Generation   int64  `json:"generation"`
 	Partitions   int    `json:"partitions"` // partitions whose newest catalog in the store is adopted

@@ -5,7 +5,7 @@ type BackgroundStatus struct {
 	Failing []FailingTask `json:"failing,omitempty"`
 }
 
-// FailingTask sums up the failures of one kind of background work, and describes the oldest
+// FailingTask summarizes the failures of one kind of background work, and describes the oldest
 // failure.
 type FailingTask struct {
 	Part  string `json:"part"` // a taskhealth.Kind
@@ -14,11 +14,12 @@ type FailingTask struct {
 	// These fields are left empty if they could name a resource that the caller may not describe.
 	Subject string `json:"subject,omitempty"`
 	Reason  string `json:"reason,omitempty"`
-	// Names says what those fields name.
+	// Names lists the resources that Subject and Reason mention.
 	Names *FailureResources `json:"names,omitempty"`
 }
 
-// FailureResources is what a reader must be allowed to describe to see the details of a failure.
+// FailureResources lists the resources that a user must be allowed to describe to see the details
+// of a failure.
 type FailureResources struct {
 	Topics   []string `json:"topics,omitempty"`
 	Group    string   `json:"group,omitempty"`

@@ -1,8 +1,8 @@
 package kctlmsg
 
 // The requests for backups and restores. Those that change something go to the controller; other
-// brokers answer NOT_CONTROLLER. None takes longer than Timeout: long work is polled or done in
-// steps. Times are Unix milliseconds.
+// brokers respond with NOT_CONTROLLER. None takes longer than Timeout: long work is polled or done
+// in steps. Times are Unix milliseconds.
 var (
 	ListBackups   = Method[ListBackupsRequest, BackupList]{10073}
 	CreateBackup  = Method[CreateBackupRequest, CreatedBackup]{10074}
@@ -12,7 +12,7 @@ var (
 	CancelRestore = Method[CancelRestoreRequest, CancelledRestore]{10078}
 )
 
-// Backup is a backup: the state of the cluster at one time.
+// Backup describes a backup: the state of the cluster at one time. JSON keys call it a point.
 type Backup struct {
 	Name       string `json:"name"`
 	TimeMs     int64  `json:"time_ms"`
@@ -22,23 +22,26 @@ type Backup struct {
 	Topics     int    `json:"topics"` // without the internal ones
 	Partitions int    `json:"partitions"`
 	Bytes      int64  `json:"bytes"` // of the records that it can restore
-	// Partial says that the backup is not a consistent snapshot. Lagging names the partitions whose
-	// records are incomplete in it.
+	// Partial indicates that the backup is not a consistent snapshot. Lagging names the partitions
+	// whose records are incomplete in it.
 	Partial bool   `json:"partial,omitempty"`
 	Lagging []Note `json:"lagging,omitempty"`
-	// Abandoned says that the store's owner does not continue this backup. Only lists set it.
+	// Abandoned indicates that the backup is not in the lineage that the store's owner continues.
+	// Only ListBackups sets it.
 	Abandoned bool `json:"abandoned,omitempty"`
-	// Error says why the backup cannot be read. Only Name is known then.
+	// Error is the reason why the backup cannot be read. Only Name is known then.
 	Error string `json:"error,omitempty"`
 }
 
-// ListBackupsRequest asks for the backups in the store. The zero request asks for all at once,
-// which a large store cannot answer in time.
+// ListBackupsRequest asks for the backups in the store. The zero request asks for all of them in
+// one response, which times out for a large store.
 type ListBackupsRequest struct {
-	// Paged asks for one page. The client repeats it, with the answer's Next, until that is empty.
+	// Paged asks for one page. The client repeats the request with the response's Next until that
+	// is empty.
 	Paged bool   `json:"paged,omitempty"`
 	Next  string `json:"next,omitempty"`
-	// Newest asks only for a page of the newest backups. The answer's Next is empty if that is all.
+	// Newest asks only for a page of the newest backups. The response's Next is empty if there are
+	// no others.
 	Newest bool `json:"newest,omitempty"`
 }
 
@@ -54,37 +57,39 @@ type BackupList struct {
 type BackupStatus struct {
 	Enabled    bool  `json:"enabled"` // some topic is backed up, or will be by default
 	IntervalMs int64 `json:"interval_ms"`
-	// LastGoodMs is the time of the newest complete backup that lacks no object. 0: there is none; -1:
-	// unknown, because this controller has not checked the store yet.
+	// LastGoodMs is the time of the newest complete backup with no missing objects. 0: there is
+	// none; -1: unknown, because this controller has not checked the store yet.
 	LastGoodMs int64  `json:"last_good_ms"`
 	LastGood   string `json:"last_good,omitempty"` // its name
-	// Failed says why the last attempt produced no complete backup. A success clears it.
+	// Failed explains why the last attempt produced no complete backup. A success clears it.
 	Failed []Note `json:"failed,omitempty"`
 	// CheckedMs is when the controller last looked for lost objects, and SampledMs when it last read
 	// a sample of the newest backup. 0: it has not.
 	CheckedMs int64 `json:"checked_ms,omitempty"`
 	SampledMs int64 `json:"sampled_ms,omitempty"`
-	// CheckError says why the last search for lost objects failed. A success clears it.
+	// CheckError is the reason why the last search for lost objects failed. A success clears it.
 	CheckError string `json:"check_error,omitempty"`
-	// StoreEmptied says that the store has neither an owner object nor the cluster's current objects.
+	// StoreEmptied indicates that the store has neither an owner object nor the cluster's current
+	// objects.
 	StoreEmptied bool `json:"emptied,omitempty"`
-	// Lost has the first losses that could not be mended. LostPartitions counts the partitions whose
-	// current archive has one, and CorruptBackups the backups that are known to have one.
+	// Lost has the first losses that could not be repaired. LostPartitions counts the partitions
+	// whose current archive has such a loss, and CorruptBackups the backups that are known to have
+	// one.
 	Lost           []ArchiveLoss `json:"lost,omitempty"`
 	LostPartitions int           `json:"lost_partitions,omitempty"`
 	CorruptBackups int           `json:"damaged_backups,omitempty"`
-	// GCError says why the last sweep, which deletes unneeded objects from the store, failed. A
-	// success clears it.
+	// GCError is the reason why the last garbage collection of the store failed. A success clears
+	// it.
 	GCError string `json:"sweep_error,omitempty"`
-	// HashesUnencrypted says that new backups hold password hashes and are not encrypted.
+	// HashesUnencrypted indicates that new backups hold password hashes and are not encrypted.
 	HashesUnencrypted bool              `json:"unsealed,omitempty"`
 	Encryption        *EncryptionStatus `json:"encryption,omitempty"`
 }
 
-// EncryptionStatus says how the objects that exist in the store are encrypted.
+// EncryptionStatus reports how the objects in the store are encrypted.
 type EncryptionStatus struct {
-	// CountedMs is when the last complete count began; 0: there is none. Error says why a later one
-	// has failed, or why objects are Unknown.
+	// CountedMs is when the last complete count began; 0: there is none. Error explains why a later
+	// count has failed, or why objects are Unknown.
 	CountedMs int64  `json:"counted_ms"`
 	Error     string `json:"error,omitempty"`
 
@@ -105,22 +110,25 @@ type ObjectCount struct {
 	Backups int   `json:"backups"`
 }
 
-// ArchiveLoss names the offsets of one partition whose objects are missing or damaged. Without a Topic,
-// the object of the backup itself is damaged.
+// ArchiveLoss identifies the offsets of one partition whose objects are missing or corrupt. Without
+// a Topic, the object of the backup itself is corrupt.
 type ArchiveLoss struct {
 	Note
 	Partition int32 `json:"partition"`
 	End       int64 `json:"end"` // the offset after the last one that is lost
-	// RepairFailed says that the mending has failed, so a disk may still have the records.
+	// RepairFailed indicates that the attempt to repair the loss has failed, so a disk may still
+	// have the records.
 	RepairFailed bool `json:"retried,omitempty"`
-	// KeyMissing says that some of the objects are encrypted with a key that the controller lacks.
+	// KeyMissing indicates that some of the objects are encrypted with a key that the controller
+	// does not have.
 	KeyMissing bool `json:"keyless,omitempty"`
-	// Backup is the backup that needs the objects. It is empty if the cluster's own archive does.
+	// Backup names the backup that needs the objects. It is empty if the cluster's own archive
+	// needs them.
 	Backup string `json:"point,omitempty"`
 }
 
 // CreateBackupRequest asks for a backup now. The client repeats it with the same Ticket until the
-// answer has a Backup or a Failure. A controller that does not know the ticket begins a backup.
+// response has a Backup or a Failure. A controller that does not know the ticket begins a backup.
 type CreateBackupRequest struct {
 	Ticket string `json:"ticket"`
 	Keep   bool   `json:"keep,omitempty"` // the backup does not expire
@@ -135,22 +143,24 @@ type CreatedBackup struct {
 	Notes     []Note  `json:"notes,omitempty"`
 }
 
-// VerifyBackupRequest checks a backup for a few seconds. The client repeats it, with the answer's Backup
-// and Next, until Next is empty. No broker keeps state between two steps.
+// VerifyBackupRequest checks a backup for a few seconds. The client repeats it, with the response's
+// Backup and Next, until Next is empty. No broker keeps state between two steps.
 type VerifyBackupRequest struct {
 	Backup string `json:"point,omitempty"` // "": the newest complete one
 	Deep   bool   `json:"deep,omitempty"`  // read every batch
 	Next   string `json:"next,omitempty"`
-	// After names a backup that was just checked with Deep, and CorruptObjects has the CorruptObjects of that check.
-	// The batches of its other objects are not read again.
+	// After names a backup that was just checked with Deep, and CorruptObjects is the result of
+	// that check. The batches of that backup's other objects are not read again.
 	After          string   `json:"after,omitempty"`
 	CorruptObjects []string `json:"damaged,omitempty"`
 }
 
-// MaxCorruptObjects bounds the length of the lists named CorruptObjects. A list of that length may be incomplete.
+// MaxCorruptObjects bounds the length of the CorruptObjects lists. A list of that length may be
+// incomplete.
 const MaxCorruptObjects = 1000
 
-// VerifyBackupResponse is the result of one step. The counts and Problems cover only that step.
+// VerifyBackupResponse is the result of one verification step. The counts and Problems cover only
+// that step.
 type VerifyBackupResponse struct {
 	Failure
 	Backup   Backup `json:"point"`
@@ -158,12 +168,12 @@ type VerifyBackupResponse struct {
 	Bytes    int64  `json:"bytes"` // over all steps, they add up to Backup.Bytes
 	Problems []Note `json:"problems,omitempty"`
 	Next     string `json:"next,omitempty"`
-	// CorruptObjects has the keys of the objects that Problems is about.
+	// CorruptObjects has the keys of the objects that Problems describes.
 	CorruptObjects []string `json:"damaged,omitempty"`
 }
 
-// DeleteBackupRequest removes a backup. The next sweep of the object store removes the objects that
-// no other backup needs.
+// DeleteBackupRequest removes a backup. The next garbage collection of the object store removes the
+// objects that no other backup needs.
 type DeleteBackupRequest struct {
 	Backup string `json:"point"`
 	DryRun bool   `json:"dry_run,omitempty"`
@@ -178,8 +188,8 @@ type DeletedBackup struct {
 // RestoreRequest starts the restore of a topic, or of the whole cluster if Topic is empty.
 type RestoreRequest struct {
 	// ID is chosen by the client. A request with the ID of the last restore starts nothing, so it
-	// can be repeated after a lost answer. A request with the same parameters as a running or
-	// failed restore resumes that restore, and the answer carries that restore's ID.
+	// can be repeated after a lost response. A request with the same parameters as a running or
+	// failed restore resumes that restore, and the response carries that restore's ID.
 	ID    string `json:"id"`
 	Topic string `json:"topic,omitempty"`
 	As    string `json:"as,omitempty"` // "": under its own name
@@ -188,18 +198,18 @@ type RestoreRequest struct {
 	Backup   string `json:"point,omitempty"`
 	AtMs     int64  `json:"at_ms,omitempty"`
 	Exact    bool   `json:"exact,omitempty"`   // stop each partition at its first batch after AtMs
-	Partial  bool   `json:"partial,omitempty"` // partial backups may be used, and lost objects passed
+	Partial  bool   `json:"partial,omitempty"` // partial backups may be used, and lost objects skipped
 	TakeOver bool   `json:"take_over,omitempty"`
 	From     string `json:"from,omitempty"` // the URL of another prefix, which is only read
 	DryRun   bool   `json:"dry_run,omitempty"`
-	// OwnerIsGone makes a take-over skip the search for signs of life of the store's owner.
+	// OwnerIsGone makes a takeover skip the check that the store's owner is no longer running.
 	OwnerIsGone bool `json:"owner_is_gone,omitempty"`
 	// Deleted is the id of a deleted topic to restore instead of a backup. Only Undelete sets it.
 	Deleted string `json:"-"`
 }
 
-// RestorePlan says what a restore brings back. It is the response that is sent once the restore has
-// begun.
+// RestorePlan describes what a restore brings back. It is the response that is sent once the
+// restore has begun.
 type RestorePlan struct {
 	Failure
 	ID      string          `json:"id"`
@@ -211,10 +221,11 @@ type RestorePlan struct {
 	Quotas  int             `json:"quotas"`
 	Tokens  int             `json:"tokens"`
 	Resumed bool            `json:"resumed,omitempty"` // an earlier request began it
-	// Waiting says what the controller is still busy with. The answer then has the failure
+	// Waiting describes what the controller is still working on. The response then has the failure
 	// REQUEST_TIMED_OUT, and the client repeats the request.
 	Waiting string `json:"waiting,omitempty"`
-	// Notes say what differs from the backup, such as a longer retention.ms, and what is left out.
+	// Notes describe what differs from the backup, such as a longer retention.ms, and what is left
+	// out.
 	Notes []Note `json:"notes,omitempty"`
 	// NewReaders are the principals that may read a topic under the name As, but not under its own.
 	// It is nil without As.
@@ -243,7 +254,7 @@ const (
 	RestoreRunning   = "RUNNING" // also while it retries after an error
 	RestoreDone      = "DONE"
 	RestoreCancelled = "CANCELLED"
-	RestoreFailed    = "FAILED" // its topics refuse writes until it is resumed or cancelled
+	RestoreFailed    = "FAILED" // its topics reject writes until it is resumed or cancelled
 )
 
 // RestoreStatus is the status of the last restore. A cluster runs one at a time.
@@ -259,15 +270,15 @@ type RestoreStatus struct {
 	LeftBytes  int64  `json:"left_bytes"` // -1: unknown
 	Partitions int    `json:"partitions"`
 	Ingesting  int    `json:"copying"` // partitions that are not complete yet
-	// Errors say what delays the restore, or why it has failed. Notes say what the restore had to
-	// leave out.
+	// Errors explain what delays the restore, or why it has failed. Notes describe what the restore
+	// had to leave out.
 	Errors []Note `json:"errors,omitempty"`
 	Notes  []Note `json:"notes,omitempty"`
-	// Lost has the offsets whose objects the restore could not read, and has gone past.
+	// Lost has the offsets that the restore has skipped because it could not read their objects.
 	Lost []LostOffsets `json:"lost,omitempty"`
 }
 
-// LostOffsets is a range of offsets whose records a restore lacks.
+// LostOffsets is a range of offsets whose records are missing from a restore.
 type LostOffsets struct {
 	Topic       string `json:"topic"`
 	Partition   int32  `json:"partition"`

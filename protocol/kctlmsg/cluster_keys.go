@@ -6,19 +6,19 @@ import (
 	"slices"
 )
 
-// ClusterKeys says which secrets protect the traffic between a broker and the others.
+// ClusterKeys identifies the secrets that protect the traffic between a broker and the others.
 type ClusterKeys struct {
-	CA     KeyRing `json:"ca"` // the authorities of the cluster port
+	CA     KeyRing `json:"ca"` // the certificate authorities of the cluster port
 	Gossip KeyRing `json:"gossip"`
 }
 
-// KeyRing has fingerprints only: the first 8 bytes of a SHA-256, in hex.
+// KeyRing lists keys by their fingerprints only: the first 8 bytes of a SHA-256, in hex.
 type KeyRing struct {
 	Uses    string   `json:"uses,omitempty"`    // the key that it sends with, or the issuer of its certificate
 	Accepts []string `json:"accepts,omitempty"` // sorted
 }
 
-// Add enters a gossip key, or an authority's certificate in DER.
+// Add adds a gossip key, or a CA certificate in DER.
 func (r *KeyRing) Add(key []byte, used bool) {
 	sum := sha256.Sum256(key)
 	fingerprint := hex.EncodeToString(sum[:8])

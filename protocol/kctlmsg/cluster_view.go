@@ -7,22 +7,23 @@ var GroupLags = Method[LagsRequest, Lags]{10044}
 type LagsRequest struct {
 	Progress bool     `json:"progress,omitempty"` // also fill in Lags.Progress
 	Groups   []string `json:"groups,omitempty"`   // only these; empty: all
-	// ProblemsOnly asks only for the progress of the groups in trouble. In a large cluster that may be some
-	// seconds old.
+	// ProblemsOnly asks only for the progress of the groups that have a problem. In a large cluster
+	// the result may be some seconds old.
 	ProblemsOnly bool `json:"trouble,omitempty"`
 }
 
-// Lags is the answer to GroupLags. It leaves out the groups that could not be measured completely.
+// Lags is the response to GroupLags. It leaves out the groups that could not be measured
+// completely.
 type Lags struct {
 	Groups map[string]TotalLag `json:"groups"`
 	// Progress also has the groups that were measured in part.
 	Progress []GroupProgress `json:"progress,omitempty"`
-	Partial  bool            `json:"partial,omitempty"` // a coordinator is loading or did not answer
+	Partial  bool            `json:"partial,omitempty"` // a coordinator is loading or did not respond
 	// LeftOut counts the groups that the budget for measuring lag did not reach, and LiveLeftOut
 	// those of them that have members. A group that the request names is always measured.
 	LeftOut     int `json:"left_out,omitempty"`
 	LiveLeftOut int `json:"live_left_out,omitempty"`
-	// Unsure lists the groups whose GroupProgress says so.
+	// Unsure lists the groups for which GroupProgress.Unsure is set.
 	Unsure []string `json:"unsure,omitempty"`
 }
 

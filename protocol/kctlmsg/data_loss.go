@@ -1,6 +1,7 @@
 package kctlmsg
 
-// DismissLosses makes the answering broker forget losses that a person has seen.
+// DismissLosses makes the responding broker stop reporting losses that an operator has
+// acknowledged.
 var DismissLosses = Method[DismissLossesRequest, LossList]{10013}
 
 // DismissLossesRequest names losses by their ids. It may name none.
@@ -33,7 +34,7 @@ type LostRecords struct {
 // MirrorClientID is the client id with which a mirror connects to its source.
 const MirrorClientID = "karst-mirror"
 
-// OtherCopies says where a partition's records are apart from its replicas.
+// OtherCopies describes where a partition's records are stored besides its replicas.
 type OtherCopies struct {
 	// The object store has the offsets from ArchivedFrom up to ArchivedTo.
 	ArchivedFrom int64 `json:"archived_from,omitempty"`

@@ -1,10 +1,10 @@
 package kctlmsg
 
-// DeadLetterFault says why a share group's dead-letter topic cannot work. It completes a sentence that
-// begins with the topic. It is empty if there is no fault.
+// DeadLetterFault describes why a share group's dead-letter topic (DLQ) cannot work. It completes a
+// sentence that begins with the topic. It is empty if there is no fault.
 type DeadLetterFault string
 
-// The faults.
+// The faults of a dead-letter topic.
 const (
 	DLQInvalidName      DeadLetterFault = "has an invalid name"
 	DLQMissingPrefix    DeadLetterFault = "does not begin with the brokers' errors.deadletterqueue.topic.name.prefix"
@@ -15,7 +15,8 @@ const (
 	DLQMaxBytesTooSmall DeadLetterFault = "has a max.message.bytes that may be too small for a letter's headers"
 )
 
-// BlocksWrites reports whether no letter may be written. Despite the other faults, some letters arrive.
+// BlocksWrites reports whether the fault prevents all dead-letter records from being written. With
+// the other faults, some of them still arrive.
 func (f DeadLetterFault) BlocksWrites() bool {
 	return f != "" && f != DLQCompacted && f != DLQMaxBytesTooSmall
 }

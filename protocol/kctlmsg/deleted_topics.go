@@ -1,6 +1,7 @@
 package kctlmsg
 
-// The requests about deleted topics. The controller answers Undelete, and any broker the others.
+// The requests about deleted topics. The controller serves Undelete, and any broker serves the
+// others.
 var (
 	ListDeleted = Method[ListDeletedRequest, DeletedTopics]{10087}
 	Undelete    = Method[UndeleteRequest, UndeleteResponse]{10088}
@@ -19,7 +20,8 @@ type DeletedTopics struct {
 	Failure
 	Topics  []DeletedTopic `json:"topics"`
 	GraceMs int64          `json:"grace_ms"` // karst.delete.grace, or 0 unless all brokers retain logs
-	// Unresponsive says why brokers, which may retain more, have not answered.
+	// Unresponsive has the errors of the brokers that did not respond, and that may retain more
+	// topics.
 	Unresponsive []string `json:"silent,omitempty"`
 }
 
@@ -65,9 +67,10 @@ type PurgeRequest struct {
 	DryRun bool       `json:"dry_run,omitempty"`
 }
 
-// PurgeResponse is the answer to Purge.
+// PurgeResponse is the response to Purge.
 type PurgeResponse struct {
 	Failure
-	// Unresponsive says why brokers, which may still retain the topics, have not erased them.
+	// Unresponsive has the errors of the brokers that have not erased the topics, and that may
+	// still retain them.
 	Unresponsive []string `json:"silent,omitempty"`
 }

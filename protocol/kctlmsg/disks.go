@@ -12,13 +12,13 @@ type Disk struct {
 func (d Disk) Used() float64 { return 1 - float64(d.Usable)/float64(d.Total) }
 
 // Disks groups the log directories of one broker by their file system. Each directory reports the
-// space of its whole file system, so every sum or judgement of space must begin here. Directories
-// that are offline, or whose size is unknown, are left out.
+// space of its whole file system, so any sum or check of disk space must use this grouping.
+// Directories that are offline, or whose size is unknown, are left out.
 //
-// Apache Kafka does not identify the file system. Two directories are then taken to share one if
-// they report the same size, and free space within 1 % of it, since they are not measured at the
-// same moment. The error is on the safe side: two like disks that are equally full seem smaller
-// than they are, and neither hides the other.
+// Apache Kafka does not identify the file system. Two directories are then assumed to share one if
+// they report the same size, and free space that differs by at most 1 % of it, since they are not
+// measured at the same moment. That errs on the safe side: two identical disks that are equally
+// full seem smaller than they are, and neither hides the other.
 func Disks(dirs []LogDir) (disks []Disk) {
 	var first []LogDir // the first directory of each disk
 	for _, d := range dirs {

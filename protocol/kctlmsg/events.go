@@ -11,7 +11,7 @@ import (
 // ListEvents reads a page of the cluster's history, which the broker merges from all brokers.
 var ListEvents = Method[EventQuery, Events]{10090}
 
-// EventKind says what an event records.
+// EventKind is the type of an event.
 type EventKind string
 
 // The kinds of events.
@@ -24,15 +24,16 @@ const (
 
 // Event is an entry of the history. Brokers also store it in this form.
 type Event struct {
-	// Events with the same ID and Kind are one event, which several brokers have recorded. A
-	// finding's beginning and end have the same ID. So has the further beginning, with another Name
-	// or Severity, of a finding that gets worse.
+	// Events with the same ID and Kind are one event that several brokers have recorded. The
+	// beginning and the end of a finding have the same ID. If a finding gets worse, it gets a
+	// further beginning with the same ID and another Name or Severity.
 	ID     string    `json:"id"`
 	Kind   EventKind `json:"kind"`
 	Time   time.Time `json:"time"`
-	Broker int32     `json:"broker"` // who has recorded it
+	Broker int32     `json:"broker"` // the broker that recorded it
 
-	// Name is the id of a finding, or the like for another event: topic-deleted, broker-started.
+	// Name is the id of a finding, or a similar id for another event, such as topic-deleted or
+	// broker-started.
 	Name     string `json:"name"`
 	Subject  string `json:"subject"`
 	Text     string `json:"text"`
@@ -41,25 +42,28 @@ type Event struct {
 	Group    string `json:"group,omitempty"`
 	Mirror   string `json:"mirror,omitempty"`
 	Setting  bool   `json:"setting,omitempty"` // the text shows settings
-	// Names lists what else the texts name. It decides who may read them, and no reader gets it.
+	// Names lists the other resources that the texts mention. It determines who may read them, and
+	// is never sent to a user.
 	Names []EventResource `json:"names,omitempty"`
 
-	// Findings have these.
+	// These fields are set for findings.
 	Fix      string    `json:"fix,omitempty"`
 	Cause    string    `json:"cause,omitempty"`
 	Weakness bool      `json:"weakness,omitempty"`
 	Since    time.Time `json:"since,omitzero"` // of an end: when the finding began
 
-	// Changes have these.
+	// These fields are set for changes.
 	User     string `json:"user,omitempty"`
 	Address  string `json:"address,omitempty"`
 	ClientID string `json:"client_id,omitempty"`
-	// Unconfirmed says that the request timed out, so the change may or may not have been made.
+	// Unconfirmed indicates that the request timed out, so the change may or may not have been
+	// made.
 	Unconfirmed bool `json:"outcome_unknown,omitempty"`
 }
 
-// NewChangeEvent completes the event of a change. Its text must be a sentence, with any details after
-// the first colon: a reader who lacks the permissions for Setting or Names gets only the sentence.
+// NewChangeEvent returns e as the event of a change by the given user. Its text must be a sentence,
+// with any details after the first colon: a user without the permissions for Setting or Names sees
+// only the sentence.
 func NewChangeEvent(who *protocol.Identity, clientID string, e Event) Event {
 	e.Kind, e.User, e.ClientID = EventChange, who.Principal, clientID
 	if who.Host.IsValid() {
@@ -88,7 +92,7 @@ type EventCursor struct {
 	Kind EventKind `json:"kind"`
 }
 
-// Cursor returns the event's position.
+// Cursor returns the event's position in the history.
 func (e *Event) Cursor() EventCursor { return EventCursor{e.Time, e.ID, e.Kind} }
 
 // Compare orders positions, the older first.
@@ -113,14 +117,14 @@ type Events struct {
 	Failure
 }
 
-// EventGap says in what way one broker's part of the history is incomplete.
+// EventGap describes how one broker's part of the history is incomplete.
 type EventGap struct {
 	Broker int32     `json:"broker"`
 	Reason GapReason `json:"reason"`
 	Until  time.Time `json:"until,omitzero"` // if set, only events up to this time are concerned
 }
 
-// GapReason says why events may be missing.
+// GapReason is the reason why events may be missing.
 type GapReason string
 
 // The reasons of gaps.
@@ -130,11 +134,11 @@ const (
 	GapBeginsLater GapReason = "begins-later" // the file is younger, or older events have expired
 	GapSizeLimit   GapReason = "size-limit"
 	GapCorrupt     GapReason = "damaged"
-	GapNoFindings  GapReason = "no-findings" // it does not examine the cluster
+	GapNoFindings  GapReason = "no-findings" // it runs no health checks
 	GapClock       GapReason = "clock"       // its clock differs, so its events may lie outside the span
 )
 
-// CoversAllEvents reports whether nothing is known of the broker's part.
+// CoversAllEvents reports whether the gap is the broker's entire part of the history.
 func (r GapReason) CoversAllEvents() bool {
 	return r == GapUnreachable || r == GapUnreadable
 }

@@ -1,7 +1,7 @@
 package kctlmsg
 
 // These types hold what coordinators have observed of their groups. Package health turns them into
-// sentences. Brokers also exchange these types in gob, so the fields keep their names.
+// findings. Brokers also exchange these types in gob, so their fields must keep their names.
 
 // GroupProgress describes how well a consumer group keeps up with its topics.
 type GroupProgress struct {
@@ -10,39 +10,51 @@ type GroupProgress struct {
 	Members    int             `json:"members"`
 	Topics     []TopicProgress `json:"topics,omitempty"`
 	Rebalances []Rebalance     `json:"rebalances,omitempty"` // recent ones that lost a member, oldest first
-	Hidden     bool            `json:"hidden,omitempty"`     // topics are left out for lack of permissions
+	Hidden     bool            `json:"hidden,omitempty"`     // topics are omitted because of missing permissions
 
 	Activity Activity `json:"activity,omitzero"`
-	// Replaced says that the group's application has gone on under a newly generated group id.
+	// Replaced indicates that the group's application has continued under a newly generated group
+	// id.
 	Replaced bool `json:"replaced,omitempty"`
-	// Dormant says that the group keeps its offsets beyond their retention, and raises no alerts.
+	// Dormant indicates that the group keeps its offsets beyond their retention, and raises no
+	// alerts.
 	Dormant bool `json:"dormant,omitempty"`
-	// LeftOut says that the budget for measuring lag did not reach the group. AtMs is then 0.
+	// LeftOut indicates that the group was not measured, because the budget for measuring lag ran
+	// out. AtMs is then 0.
 	LeftOut bool `json:"left_out,omitempty"`
-	// Unsure says that the group may have a warning which this measurement could not show.
+	// Unsure indicates that the group may have a warning which this measurement could not show.
 	Unsure bool `json:"unsure,omitempty"`
-	// Letters is set if the dead-letter topic of a share group cannot work.
+	// Letters describes a share group's dead-letter topic. It is set only if that topic cannot
+	// work.
 	Letters DeadLetterTopic `json:"letters,omitzero"`
 }
 
-// Activity is what a coordinator stores about the coming and going of a group's consumers.
+// Activity is what a coordinator stores about when a group's consumers have been running. It
+// distinguishes applications from short-lived, ad hoc consumers.
+//
+// Its field Habit is the group's usual delay between a record's arrival and its commit.
 type Activity struct {
 	// FirstMs and LastMs are when the group first and last had a consumer; 0: never, or not known.
 	FirstMs int64 `json:"first_ms"`
 	LastMs  int64 `json:"last_ms"`
-	// RanMs is how long its consumers have run, less their pauses.
+	// RanMs is how long its consumers have run, less their idle periods.
 	RanMs int64 `json:"ran_ms"`
-	// PauseMs is the longest pause of consumers that pause regularly or for longer than they run, or 0.
+	// PauseMs is the longest idle period of consumers that stop regularly or for longer than they
+	// run, or 0.
 	PauseMs int64 `json:"pause_ms,omitempty"`
 	// DismissedMs is the time up to which a user has dismissed the group's losses.
 	DismissedMs int64 `json:"dismissed_ms,omitempty"`
-	// Joined says that the last consumer was a member. Others show only by their commits.
+	// Joined indicates that the last consumer was a member of the group. Other consumers are
+	// visible only through their commits.
 	Joined bool `json:"joined,omitempty"`
-	// OnceLong says that RanLong held before a pause was taken off RanMs, or that a busy member died.
+	// OnceLong indicates that RanLong was true before an idle period was subtracted from RanMs, or
+	// that a busy member died.
 	OnceLong bool `json:"once_long,omitempty"`
-	// Returns counts how often the consumers have come back, up to MinRegularReturns.
+	// Returns counts how often the consumers have come back after stopping, up to
+	// MinRegularReturns.
 	Returns int8 `json:"returns,omitempty"`
-	// BackMs is when their last run began, and MovedMs when a commit last changed an offset; 0: not known.
+	// BackMs is when the consumers last came back, and MovedMs when a commit last changed an
+	// offset; 0: not known.
 	BackMs  int64              `json:"back_ms,omitempty"`
 	MovedMs int64              `json:"moved_ms,omitempty"`
 	Habit   TypicalCommitDelay `json:"habit,omitzero"`
@@ -51,36 +63,41 @@ type Activity struct {
 // TypicalCommitDelay is how long records usually wait for a commit while a group's consumers run.
 type TypicalCommitDelay struct {
 	WaitMs int64 `json:"wait_ms,omitempty"`
-	Rounds int8  `json:"rounds,omitempty"` // from which it was learned; see lag.CommitDelayEstimator
-	// OpenMs is a long wait of the present round. The commit that ends it takes it into WaitMs, because
-	// the next chance to store it may be days away.
+	Rounds int8  `json:"rounds,omitempty"` // the number of samples; see lag.CommitDelayEstimator
+	// OpenMs is a long wait in the current round. The commit that ends the wait adds it to WaitMs,
+	// because the next chance to store it may be days away.
 	OpenMs int64 `json:"-"`
 }
 
-// MinRegularReturns is the number of returns from which a group is no experiment.
+// MinRegularReturns is how often a group's consumers must have come back for the group to count as
+// regular and not ad hoc.
 const MinRegularReturns = 3
 
-// UsedByConsumer reports whether the group was last used by a consumer. A single commit without a member
-// is that of a tool, unless it recurs.
+// UsedByConsumer reports whether the group was last used by a consumer. A single commit without a
+// member is attributed to an admin tool, unless it recurs.
 func (a Activity) UsedByConsumer() bool {
 	return a.Joined || a.RanMs > 0 || a.Returns >= MinRegularReturns
 }
 
-// ExpectedToReturn reports whether consumers that have gone should come back, unlike those of an experiment.
+// ExpectedToReturn reports whether consumers that have stopped should come back, unlike those of an
+// ad hoc group.
 func (a Activity) ExpectedToReturn() bool {
 	return a.UsedByConsumer() && a.RanLong() || a.Returns >= MinRegularReturns
 }
 
-// CommitGapMs is how long after its last commit a consumer that is no member counts as running.
+// CommitGapMs is how long after its last commit a consumer that is not a group member counts as
+// running.
 const CommitGapMs = 6 * 60_000
 
-// RanLong reports whether the consumers have ever run for longer than an experiment: ten minutes.
+// RanLong reports whether the consumers have ever run for ten minutes, which is longer than an ad
+// hoc consumer does.
 func (a Activity) RanLong() bool { return a.OnceLong || a.RanMs >= 10*60_000 }
 
 // Established reports whether the consumers have run for long, or have come back over half a day.
 func (a Activity) Established() bool { return a.RanLong() || a.LastMs-a.FirstMs >= 12*3_600_000 }
 
-// MissedRecords counts records that were deleted before a group read them, and that it has gone past.
+// MissedRecords counts the records that were deleted before a group read them, and that it has
+// skipped.
 type MissedRecords struct {
 	Records int64 `json:"records"`
 	LastMs  int64 `json:"last_ms"` // when that was last noticed, since 1970
@@ -114,11 +131,12 @@ type TopicProgress struct {
 
 	ByAge  RetentionUsage   `json:"by_age,omitzero"`
 	BySize RetentionUsage   `json:"by_size,omitzero"`
-	Stuck  WaitingPartition `json:"stuck,omitzero"` // with a member, and an unusually long wait
-	Held   WaitingPartition `json:"held,omitzero"`  // at an open transaction
+	Stuck  WaitingPartition `json:"stuck,omitzero"` // partitions that have a member, and an unusually long wait
+	Held   WaitingPartition `json:"held,omitzero"`  // partitions blocked by an open transaction
 	// Waiting has all partitions with due records beyond a committed offset, also without members.
 	Waiting WaitingPartition `json:"waiting,omitzero"`
-	// Stalled says that lag.Stalled has held, and that a wait of that time still goes on.
+	// Stalled indicates that lag.Stalled has been true, and that a wait from that time still
+	// continues.
 	Stalled bool `json:"stalled,omitempty"`
 	// Unobserved means that a client has measured the lag itself, so the rates will stay unknown.
 	Unobserved bool `json:"-"`
@@ -139,7 +157,8 @@ type TopicProgress struct {
 	Ahead int `json:"ahead,omitempty"`
 
 	Missed MissedRecords `json:"missed,omitzero"`
-	// ArrivalMs is set if the group's consumers have gone. A record has arrived then or later.
+	// ArrivalMs is set if the group's consumers have stopped. A record has arrived at that time or
+	// later.
 	ArrivalMs int64 `json:"arrival_ms,omitempty"`
 	// ExpiresAtMs is when the first offset with unread records behind it expires, if that is soon.
 	ExpiresAtMs int64 `json:"expires_at_ms,omitempty"`
@@ -147,8 +166,8 @@ type TopicProgress struct {
 	Queue ShareProgress `json:"queue,omitzero"`
 }
 
-// RetentionUsage says how close a group's unread records are to a retention limit. When Used reaches 1,
-// they may be deleted.
+// RetentionUsage reports how close a group's unread records are to a retention limit. When Used
+// reaches 1, they may be deleted.
 type RetentionUsage struct {
 	Used float64 `json:"used"`
 	// PerSecond is how fast Used rises.

@@ -2,15 +2,15 @@ package kctlmsg
 
 // Requests about consumer groups.
 var (
-	// DescribeGroups is answered by the coordinator of each group.
+	// DescribeGroups is served by the coordinator of each group.
 	DescribeGroups = Method[GroupsRequest, Groups]{10020}
 	// MeasureLag asks a leader how far offsets are from the ends of their logs. Brokers send it to
 	// each other on the cluster port only. Its body stays JSON because the previous release uses
 	// it; new calls between brokers go in cluster/wire.
 	MeasureLag = Method[MeasureLagRequest, MeasureLagResponse]{10021}
-	// DismissGroupLosses is answered by the group's coordinator.
+	// DismissGroupLosses is served by the group's coordinator.
 	DismissGroupLosses = Method[DismissGroupLossesRequest, ChangeResponse]{10085}
-	// ResetGroup is answered by the group's coordinator.
+	// ResetGroup is served by the group's coordinator.
 	ResetGroup = Method[ResetGroupRequest, ResetGroupResponse]{10086}
 )
 
@@ -30,7 +30,7 @@ type ResetOffset struct {
 	Expected  *int64 `json:"expected,omitempty"` // nothing changes if another offset is committed
 }
 
-// ResetGroupResponse has the offsets before, in the order of the request; -1 means none.
+// ResetGroupResponse has the previous offsets, in the order of the request; -1 means none.
 type ResetGroupResponse struct {
 	Previous []int64 `json:"replaced"`
 	Failure
@@ -47,7 +47,7 @@ type GroupsRequest struct {
 	Groups []string `json:"groups"`
 }
 
-// Groups are answered in the order of the request.
+// Groups is the response to DescribeGroups, in the order of the request.
 type Groups struct {
 	Groups []Group `json:"groups"`
 }
@@ -70,13 +70,16 @@ type GroupLag struct {
 	End         int64  `json:"end"`          // -1: not known
 	Lag         int64  `json:"lag"`          // records; -1: not known
 	TimeLagMs   int64  `json:"time_lag_ms"`  // -1: not known
-	// Mirrored says that a mirror wrote the offset, and no client. It is false for share groups.
+	// Mirrored indicates that a mirror, and not a client, committed the offset. It is false for
+	// share groups.
 	Mirrored *bool `json:"copied,omitempty"`
-	// Unread says that no consumer of a share group has read here since its start offset was set.
+	// Unread indicates that no consumer of a share group has read the partition since its start
+	// offset was set.
 	Unread bool `json:"unread,omitempty"`
-	// NoLongerConsumed says that the group has stopped consuming the topic, which is excluded from its lag.
+	// NoLongerConsumed indicates that the group has stopped consuming the topic, which is excluded
+	// from its lag.
 	NoLongerConsumed bool `json:"former,omitempty"`
-	// Next, RewindTo and Waits are as in LagResult.
+	// Next, RewindTo and Deferred are as in LagResult.
 	Next      *int64           `json:"next,omitempty"`
 	RewindTo  *int64           `json:"back,omitempty"`
 	Deferred  *DeferredRecords `json:"waits,omitempty"`
@@ -102,21 +105,23 @@ type MeasureLagRequest struct {
 	Queries []LagQuery `json:"places"`
 }
 
-// LagQuery is an offset in a partition.
+// LagQuery is a group's offset in a partition, whose lag is to be measured.
 type LagQuery struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Offset    int64  `json:"offset"`
 	// UnseenEpoch is a leader epoch from which on the group has read no record, or 0.
 	UnseenEpoch int32 `json:"unseen_epoch,omitempty"`
-	// ShareGroup is set if Offset is a start offset. ResetMs is when its state was made or reset.
+	// ShareGroup is set if Offset is a share group's start offset. ResetMs is when the share
+	// partition's state was created or reset.
 	ShareGroup string `json:"share_group,omitempty"`
 	ResetMs    int64  `json:"reset_ms,omitempty"`
 	// DismissedMs is set if that state still has a loss that a user has dismissed; see Activity.
 	DismissedMs int64 `json:"dismissed_ms,omitempty"`
 	// NewGroup names a share group that begins to read the partition.
 	NewGroup string `json:"new_group,omitempty"`
-	// AwaitingDLQ counts the records that wait for their dead letters in that state.
+	// AwaitingDLQ counts the records in that state that are waiting to be written to the
+	// dead-letter topic.
 	AwaitingDLQ int64 `json:"kept,omitempty"`
 	// A commit moves the group from the offset PassedFrom to PassedTo.
 	PassedFrom int64 `json:"passed_from,omitempty"`
@@ -128,8 +133,8 @@ type MeasureLagResponse struct {
 	Results []LagResult `json:"distances"`
 }
 
-// LagResult holds a partition's end offset, and describes the next record that a group at a Place
-// would be given. -1 means unknown.
+// LagResult holds a partition's end offset, and describes the next record that the group of a
+// LagQuery would receive. -1 means unknown.
 type LagResult struct {
 	Known     bool   `json:"known"`
 	End       int64  `json:"end"`
@@ -137,16 +142,18 @@ type LagResult struct {
 	Start     *int64 `json:"start"`
 	// Producer is null if no record was found.
 	Producer *int64 `json:"producer_id,omitempty"`
-	// Next is the offset below which the group gets nothing.
+	// Next is the offset below which the group has nothing left to receive.
 	Next *int64 `json:"next,omitempty"`
-	// RewindTo is where the group goes on, if records of an unseen epoch lie below the Place. They have
-	// taken the offsets of lost ones.
+	// RewindTo is the offset at which the group continues if records of an unseen epoch lie below
+	// the query's offset. Those records have reused the offsets of lost ones.
 	RewindTo *int64 `json:"back,omitempty"`
-	// Deferred is set for a share group. Next then leaves out its Retries.
+	// Deferred is set for a share group. Next then excludes its Retries.
 	Deferred *DeferredRecords `json:"waits,omitempty"`
-	// OutOfRangeBelow is one past the highest deleted offset that a consumer has tried to fetch, or 0.
+	// OutOfRangeBelow is one past the highest deleted offset that a consumer has tried to fetch, or
+	// 0.
 	OutOfRangeBelow int64 `json:"refused_below,omitempty"`
-	// Skipped counts the passed offsets that a consumer has had to jump over.
+	// Skipped counts the offsets from PassedFrom to PassedTo that a consumer had to skip because
+	// they were out of range.
 	Skipped int64 `json:"refused,omitempty"`
 	// First is where the NewGroup begins.
 	First *int64 `json:"first,omitempty"`

@@ -1,11 +1,12 @@
 package kctlmsg
 
-// Impairments is the controller's verdict on brokers and links, as one broker has heard it. Package
-// cluster/impairment lists the causes.
+// Impairments is the controller's list of impaired brokers and links, as one broker last received
+// it. Package cluster/impairment lists the causes.
 type Impairments struct {
 	Brokers []ImpairedBroker `json:"brokers,omitempty"` // by id
 	Links   []ImpairedLink   `json:"links,omitempty"`
-	// NamedOnly says that karst.impaired.avoid.enable is false.
+	// NamedOnly indicates that impairments are reported but not avoided, because
+	// karst.impaired.avoid.enable is false.
 	NamedOnly bool `json:"named_only,omitempty"`
 }
 
@@ -15,7 +16,8 @@ type ImpairedBroker struct {
 	Cause    string `json:"cause"`
 	Evidence string `json:"evidence"`
 	ForMs    int64  `json:"for_ms"`
-	// Recovering says that the evidence has ceased, and the broker has yet to be taken back.
+	// Recovering indicates that the evidence has ceased, but the cluster does not treat the broker
+	// as healthy yet.
 	Recovering bool `json:"recovering,omitempty"`
 }
 
@@ -25,14 +27,15 @@ type ImpairedLink struct {
 	B          int32  `json:"b"`
 	Cause      string `json:"cause"`
 	Recovering bool   `json:"recovering,omitempty"`
-	// Blamed is the end whose impairment explains the link, or NeitherBroker.
+	// Blamed is the broker whose impairment explains the bad link, or NeitherBroker.
 	Blamed int32 `json:"blamed"`
 	// Blocked counts the partitions that commit nothing, because one end leads them and cannot
 	// reach the other, which is in their ISR.
 	Blocked int `json:"blocked_partitions,omitempty"`
 }
 
-// NeitherBroker is ImpairedLink.Blamed if the fault lies between the brokers.
+// NeitherBroker is the value of ImpairedLink.Blamed if the fault lies in the network between the
+// brokers.
 const NeitherBroker = -1
 
 // Broker finds an impaired broker.

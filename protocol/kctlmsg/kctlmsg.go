@@ -1,7 +1,19 @@
-// Package kctlmsg defines kctl's requests for cluster status and maintenance, which Kafka's
-// protocol lacks. They are served on client listeners with keys that Apache Kafka will never use,
-// and ApiVersions lists them only to kctl. Bodies are JSON and fields are only ever added, so the
-// previous release of kctl can read a newer broker's response.
+// Package kctlmsg defines Karst's own requests for cluster status and maintenance, which Kafka's
+// protocol does not have. Each is a Method with a request type and a response type: kctl sends it
+// with Method.Call, and a broker serves it with Method.Route or Method.Queue. They use API keys
+// that Apache Kafka will never use. Apart from a few calls between brokers, they are served on the
+// client listeners, where ApiVersions lists them only to kctl.
+//
+// # Compatibility
+//
+// Bodies are JSON, and keys are only ever added, so the previous release of kctl can read a newer
+// broker's response. A Go field may be renamed as long as its JSON tag stays the same, with one
+// exception.
+//
+// Brokers also send Node and GroupProgress to each other in gob, which ignores tags and matches
+// fields by their Go names. The exported fields of these two types, and of every type that they
+// contain, must not be renamed: a broker of another release would silently read them as zero. The
+// types themselves may be renamed.
 package kctlmsg
 
 import (
@@ -39,12 +51,12 @@ type Cluster struct {
 	Controller       int32           `json:"controller"` // -1: the metadata log has no leader, nothing can be changed
 	Term             uint64          `json:"term"`
 	Commit           uint64          `json:"commit_index"`
-	Applied          uint64          `json:"applied_index"` // by the broker that answers
+	Applied          uint64          `json:"applied_index"` // by the responding broker
 	ContactMs        int64           `json:"last_contact_ms"`
 	Brokers          []Broker        `json:"brokers"`
 	Servers          []RaftServer    `json:"raft_servers"`
 	Partitions       PartitionCounts `json:"partitions"`
-	Mirrors          int             `json:"mirrors,omitempty"` // DescribeMirrors tells more
+	Mirrors          int             `json:"mirrors,omitempty"` // DescribeMirrors has the details
 }
 
 // Broker is a registered broker.
@@ -59,10 +71,10 @@ type Broker struct {
 	Leaders     int    `json:"leaders"`
 	Replicas    int    `json:"replicas"`
 	OutOfSync   int    `json:"replicas_out_of_sync"`
-	// FencedMs is how long the answering broker has known that this broker is fenced.
+	// FencedMs is how long the responding broker has known that this broker is fenced.
 	FencedMs int64 `json:"fenced_ms,omitempty"`
-	// LeaderlessPartitions counts the partitions that have no leader until this fenced broker returns.
-	// LeaderlessTopics names their topics.
+	// LeaderlessPartitions counts the partitions that have no leader until this fenced broker
+	// returns. LeaderlessTopics names their topics.
 	LeaderlessPartitions int      `json:"awaited_partitions,omitempty"`
 	LeaderlessTopics     []string `json:"awaited_topics,omitempty"`
 }
@@ -89,7 +101,11 @@ type PartitionCounts struct {
 	Reassigning     int `json:"moving"`
 }
 
-// Node is what a broker says about itself.
+// Node is a broker's report on its own state. It is also sent in gob, so its fields and those of
+// the types in it must keep their names; see the package comment.
+//
+// Strangers lists the brokers of other clusters that this broker has come across. Refusals
+// summarizes the errors that it returns to clients.
 type Node struct {
 	ID       int32    `json:"id"`
 	Version  string   `json:"version"`
@@ -110,7 +126,7 @@ type Node struct {
 	// OfflineReplicas counts the replicas that the broker cannot serve. If such a replica is the
 	// last of its partition, the metadata still shows it as the leader.
 	OfflineReplicas int `json:"offline_replicas,omitempty"`
-	// WaitingLeaders counts the partitions that the broker leads, but serves to nobody until it has
+	// WaitingLeaders counts the partitions that the broker leads, but does not serve until it has
 	// caught up with their archives. Partitions that a restore has yet to open are left out.
 	WaitingLeaders int `json:"waiting_leaders,omitempty"`
 	// Unrestored counts the partitions that the broker leads, and that a failed restore of the
@@ -122,40 +138,44 @@ type Node struct {
 	Certificates []Certificate `json:"certificates,omitempty"`
 	// Keys is nil for a broker that runs alone.
 	Keys *ClusterKeys `json:"keys,omitempty"`
-	// Archive says that the broker has an object store, or has a restore to report. DescribeArchive
-	// tells more.
+	// Archive indicates that the broker has an object store, or has a restore to report.
+	// DescribeArchive has the details.
 	Archive bool `json:"archive,omitempty"`
 	// Background reports the broker's background work, with only the details that any user may see.
 	// Logs.Failing has the details that its caller may see.
 	Background *BackgroundStatus `json:"background,omitempty"`
-	// AloneOf is the broker's karst.bootstrap.expect. It is set only if that value is above 1
-	// although the cluster has no other broker.
+	// AloneOf is the number of brokers that the cluster was expected to have
+	// (karst.bootstrap.expect). It is set only if that is above 1 although the cluster has no other
+	// broker.
 	AloneOf int32 `json:"alone_of,omitempty"`
 	// Bound is the IP:PORT on which the caller's listener listens.
 	Bound string `json:"bound_address,omitempty"`
-	// HasMemoryLimit says whether a setting, GOMEMLIMIT or a container limits the broker's memory.
+	// HasMemoryLimit indicates whether a setting, GOMEMLIMIT or a container limits the broker's
+	// memory.
 	HasMemoryLimit *bool         `json:"has_memory_limit,omitempty"`
 	Notify         *NotifyConfig `json:"notify,omitempty"`
 	// Accepted has a digest of each entry of karst.findings.accepted, because the entries have
 	// names that the caller may not see.
 	Accepted []string `json:"accepted,omitzero"`
-	// CrashesAgoMs has the ages of the last hour's starts without a clean stop, the oldest first.
+	// CrashesAgoMs has the ages of the last hour's restarts after an unclean shutdown, the oldest
+	// first.
 	CrashesAgoMs []int64 `json:"crashes_ago_ms,omitempty"`
 
 	// Impairments is nil if the broker has not heard from a controller for some seconds.
 	Impairments *Impairments `json:"impairments,omitempty"`
-	// LapsedLeaders counts the partitions that the broker leads by its own metadata, but does not
-	// serve, because nobody confirms that it still leads them.
+	// LapsedLeaders counts the partitions with unconfirmed leadership: the broker leads them
+	// according to its own metadata, but does not serve them, because nobody confirms that it still
+	// does.
 	LapsedLeaders int    `json:"lapsed_leaders,omitempty"`
 	GossipAddr    string `json:"gossip_address,omitempty"`
-	// Losses counts the losses of records that nobody has dismissed.
+	// Losses counts the data losses that nobody has dismissed.
 	Losses int `json:"losses,omitempty"`
 
 	Refusals *ClientErrors `json:"refusals,omitempty"`
-	// ClientCertificates are those whose next login is at risk.
+	// ClientCertificates lists the client certificates that may fail their next authentication.
 	ClientCertificates []ClientCertificate `json:"client_certificates,omitempty"`
-	// RefusedHandshakes has the TLS error for each cluster port to which the broker cannot connect,
-	// by address.
+	// RefusedHandshakes has the error of the failed TLS handshake for each cluster port to which
+	// the broker cannot connect, by address.
 	RefusedHandshakes map[string]string `json:"refused_handshakes,omitempty"`
 }
 
@@ -166,25 +186,26 @@ type Certificate struct {
 	Expires  time.Time `json:"expires"`
 	Expiring bool      `json:"expiring"` // it is time to renew it
 	Rejected bool      `json:"renewal_rejected"`
-	// CRLProblem says why the listener's revocation lists are not up to date. The last good ones
-	// stay in force.
+	// CRLProblem explains why the listener's certificate revocation lists are not up to date. The
+	// last good ones stay in effect.
 	CRLProblem string `json:"crl_problem,omitempty"`
 
 	Rejection string `json:"rejection,omitempty"`  // why the renewal was rejected
-	DueCA     string `json:"due_ca,omitempty"`     // says which CA ends when, if that must be renewed
-	Fault     string `json:"fault,omitempty"`      // why peers refuse the certificate
-	Doubt     string `json:"doubt,omitempty"`      // why clients may refuse it
-	NewIssuer bool   `json:"new_issuer,omitempty"` // the doubt has come with a recent renewal
-	Weak      bool   `json:"weak,omitempty"`       // the doubt is about a key or a signature
+	DueCA     string `json:"due_ca,omitempty"`     // which CA expires when, if it must be rotated
+	Fault     string `json:"fault,omitempty"`      // why peers reject the certificate
+	Doubt     string `json:"doubt,omitempty"`      // a warning: why some clients may reject it
+	NewIssuer bool   `json:"new_issuer,omitempty"` // the warning appeared with a recent renewal
+	Weak      bool   `json:"weak,omitempty"`       // the warning is about a weak key or signature
 
-	// Expired says that Expires has passed by the broker's clock.
+	// Expired indicates that Expires has passed according to the broker's clock.
 	Expired bool `json:"expired,omitempty"`
 }
 
 // ClusterListener is the Listener of the cluster port's certificate.
 const ClusterListener = "cluster"
 
-// ClientCertificate is a certificate that a client uses, and that ends soon or has lost its CA.
+// ClientCertificate is a certificate that a client uses, and that expires soon or whose CA is no
+// longer trusted.
 type ClientCertificate struct {
 	Listener  string    `json:"listener"`
 	Subject   string    `json:"subject"`
@@ -198,8 +219,8 @@ type ClientCertificate struct {
 type ForeignBroker struct {
 	Addr      string `json:"address"`
 	ClusterID string `json:"cluster_id"`
-	// Visitor says that the foreign broker made the contact, from an address at which this broker
-	// expects no member of its cluster.
+	// Visitor indicates that the foreign broker initiated the contact, from an address at which
+	// this broker expects no member of its cluster.
 	Visitor bool `json:"visitor,omitempty"`
 }
 
@@ -213,11 +234,13 @@ type LogDir struct {
 	// GrownInMs is 0 in a broker's first minutes.
 	Grown     int64 `json:"grown_bytes,omitempty"`
 	GrownInMs int64 `json:"grown_in_ms,omitempty"`
-	// StrayBytes are the used bytes of logs that are set aside.
+	// StrayBytes is the disk space that stray logs use.
 	StrayBytes int64 `json:"stray_bytes,omitempty"`
-	// LogBytes is the size of its logs. It is nil if the disk has too much room to be a finding.
+	// LogBytes is the size of the directory's logs. It is nil if the disk has so much free space
+	// that no finding is possible.
 	LogBytes *int64 `json:"log_bytes,omitempty"`
-	// Lacks are the bytes that must be freed before producers can write again.
+	// Lacks is the shortfall of disk space: the bytes that must be freed before producers can write
+	// again.
 	Lacks int64 `json:"lacks_bytes,omitempty"`
 	// Reserve are the bytes that producers must leave free.
 	Reserve int64 `json:"reserve_bytes,omitempty"`
@@ -226,12 +249,13 @@ type LogDir struct {
 	Syncs  *SyncDelay `json:"syncs,omitempty"`
 }
 
-// SyncDelay says how far a log directory is behind with its syncs. It is zero while it keeps up.
+// SyncDelay reports how far a log directory is behind with its syncs. It is zero while the
+// directory keeps up.
 type SyncDelay struct {
 	// OverdueMs is how much longer a record has been unsynced than its topic's settings allow.
 	OverdueMs int64 `json:"overdue_ms,omitempty"`
-	// ForMs is how long syncs have been late. With AfterCopy, it counts from when the broker last
-	// copied a backlog.
+	// ForMs is how long syncs have been late. AfterCopy indicates that it counts from when the
+	// broker last caught up on a replication backlog.
 	ForMs     int64 `json:"for_ms,omitempty"`
 	AfterCopy bool  `json:"after_copy,omitempty"`
 }
@@ -242,27 +266,29 @@ type DrainRequest struct {
 	Broker int32 `json:"broker"`
 	Undo   bool  `json:"undo"`
 	DryRun bool  `json:"dry_run"`
-	// ContinueOnly only continues a drain: it changes nothing if the broker is no longer draining.
+	// ContinueOnly only continues a drain: the request changes nothing if the broker is no longer
+	// draining.
 	ContinueOnly bool `json:"again,omitempty"`
 }
 
-// DecommissionRequest moves all replicas of a broker to other brokers. Cancel stops the
+// DecommissionRequest reassigns all replicas of a broker to other brokers. Cancel stops the
 // decommission, and Status only asks for its progress. DryRun changes nothing either, but also
-// reports why the request would be refused.
+// reports why the request would be rejected.
 type DecommissionRequest struct {
 	Broker int32 `json:"broker"`
 	Cancel bool  `json:"cancel"`
 	Status bool  `json:"status"`
 	DryRun bool  `json:"dry_run"`
-	// Throttle limits the moves, in bytes per second.
+	// Throttle limits the reassignments, in bytes per second.
 	Throttle int64 `json:"throttle,omitempty"`
 	// AllowStranded must be set for a broker of 0.8.0, whose dry run otherwise fails if replicas are
 	// stranded.
 	AllowStranded bool `json:"partly,omitempty"`
 	// Abandon lists the stranded replicas to abandon, exactly as a dry run reported them.
 	Abandon []StrandedReplica `json:"give_up,omitempty"`
-	// Since is the last answer to a command that is waiting. The request then only continues the
-	// decommission: it changes nothing if the progress has been reversed since that answer.
+	// Since is the last response that a waiting command has received. The request then only
+	// continues the decommission: it changes nothing if the decommission has been cancelled since
+	// that response.
 	Since *DecommissionProgress `json:"since,omitempty"`
 }
 
@@ -270,9 +296,10 @@ type DecommissionRequest struct {
 type DecommissionProgress struct {
 	Left        int `json:"replicas_left"`
 	Reassigning int `json:"replicas_moving"`
-	// Plan answers a dry run, for the replicas that are not moving yet.
+	// Plan is the result of a dry run, for the replicas that are not being reassigned yet.
 	Plan *RebalancePlan `json:"plan,omitempty"`
-	// Stuck counts the replicas among Left that are stranded (see Stranded). A dry run lists them.
+	// Stuck counts the replicas among Left that are stranded (see StrandedReplica). A dry run lists
+	// them.
 	Stuck    int               `json:"replicas_stranded,omitempty"`
 	Stranded []StrandedReplica `json:"stranded,omitempty"`
 	// Draining holds for one Incarnation of the broker, so a restart ends it.
@@ -281,8 +308,9 @@ type DecommissionProgress struct {
 	Failure
 }
 
-// CancelledSince reports whether somebody has cancelled the decommission since an earlier answer: the
-// broker has stopped draining without a restart, or a move has ended and left its replica there.
+// CancelledSince reports whether somebody has cancelled the decommission since an earlier response:
+// the broker has stopped draining without a restart, or a reassignment has ended and left its
+// replica there.
 func (p DecommissionProgress) CancelledSince(before DecommissionProgress) bool {
 	undrained := before.Draining && !p.Draining && p.Incarnation == before.Incarnation
 	return undrained || p.Reassigning < before.Reassigning && p.Left-p.Reassigning > before.Left-before.Reassigning
@@ -298,23 +326,25 @@ type RemoveRequest struct {
 	Since *DecommissionProgress `json:"since,omitempty"`
 }
 
-// ChangeResponse is the answer to a request that changes something and returns no data.
+// ChangeResponse is the response to a request that changes something and has no response type of
+// its own.
 type ChangeResponse struct {
 	Failure
 	Leaders  int `json:"leaders"`  // leaderships that the broker still has, or would lose
 	Replicas int `json:"replicas"` // replicas that the broker still has, or would lose
-	// Cancelled says that nothing was changed, because what the request continues has been cancelled.
+	// Cancelled indicates that nothing was changed, because the operation that the request
+	// continues has been cancelled.
 	Cancelled bool `json:"undone,omitempty"`
 }
 
-// Failure is the reason for a refusal. The zero value means success.
+// Failure is the error in a response. The zero value means success.
 type Failure struct {
-	Code   int16  `json:"error_code,omitempty"` // Kafka's number
+	Code   int16  `json:"error_code,omitempty"` // Kafka's error code
 	Reason string `json:"error,omitempty"`
 	Cause  Cause  `json:"error_cause,omitempty"`
 }
 
-// Err is the refusal as an error.
+// Err returns the failure as an error, or nil for a success.
 func (f Failure) Err() error {
 	if f.Code == 0 && f.Reason == "" {
 		return nil
@@ -322,11 +352,12 @@ func (f Failure) Err() error {
 	return errors.New(f.Reason)
 }
 
-// AsFailure gives generic code the Failure of any answer that embeds one.
+// AsFailure gives generic code the Failure of any response that embeds one.
 func (f Failure) AsFailure() Failure { return f }
 
-// Method is a private API with request type Q and response type A. Its methods are not inlined,
-// because the compiler would copy them into several wrappers for each API, in every package.
+// Method is one of Karst's own APIs, with request type Q and response type A. Its methods are not
+// inlined, because the compiler would copy them into several wrappers for each API, in every
+// package.
 type Method[Q, A any] struct{ key int16 }
 
 // Requester sends requests to one broker. *kgo.Broker implements it.
@@ -360,8 +391,8 @@ func call(ctx context.Context, to Requester, req *request) (any, error) {
 	return r.body, r.denied
 }
 
-// Route returns the protocol.API that serves the method. serve must answer with Reply, at once or
-// later.
+// Route returns the protocol.API that serves the method. serve must respond with Reply, immediately
+// or later.
 //
 //go:noinline
 func (m Method[Q, A]) Route(serve func(*protocol.Call, Q)) protocol.API {
@@ -369,7 +400,7 @@ func (m Method[Q, A]) Route(serve func(*protocol.Call, Q)) protocol.API {
 		func(c *protocol.Call, r *request) { serve(c, *r.body.(*Q)) })
 }
 
-// Reply answers a call.
+// Reply responds to a call.
 //
 //go:noinline
 func (m Method[Q, A]) Reply(c *protocol.Call, a A) {
@@ -379,12 +410,13 @@ func (m Method[Q, A]) Reply(c *protocol.Call, a A) {
 // Key is the method's API key.
 func (m Method[Q, A]) Key() int16 { return m.key }
 
-// Bodies returns what is in the messages that protocol.API.Observe gets.
+// Bodies returns the request and response bodies of the messages that protocol.API.Observe
+// receives.
 //
 //go:noinline
 func (m Method[Q, A]) Bodies(req kmsg.Request, resp kmsg.Response) (q Q, a A, ok bool) {
 	if r, own := resp.(*response); own {
-		a, ok = r.body.(A) // the answer of Deny has another type
+		a, ok = r.body.(A) // the response of Deny has another type
 	}
 	return *req.(*request).body.(*Q), a, ok
 }

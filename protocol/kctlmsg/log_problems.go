@@ -2,18 +2,19 @@ package kctlmsg
 
 // Requests about the logs of partitions.
 var (
-	// DescribeLogs is answered by each broker for the logs that it has.
+	// DescribeLogs is served by each broker for its own logs.
 	DescribeLogs = Method[Empty, DescribeLogsResponse]{10006}
 	// Checksum is sent by followers to leaders, on the cluster port only. Its body stays JSON
 	// because the previous release uses it; new calls between brokers go in cluster/wire.
 	Checksum = Method[ChecksumRequest, ChecksumResponse]{10022}
 )
 
-// HiddenName stands for the name of a topic or setting that the caller may not describe. No topic can
+// HiddenName replaces the name of a topic or setting that the caller may not describe. No topic can
 // have this name.
 const HiddenName = "(hidden)"
 
-// DescribeLogsResponse lists the logs that have a problem.
+// DescribeLogsResponse lists a broker's logs that have a problem, with other diagnostics whose
+// details depend on the caller's permissions.
 type DescribeLogsResponse struct {
 	Failure // the broker was too busy to look
 
@@ -26,21 +27,22 @@ type DescribeLogsResponse struct {
 	// Settings lists the configuration values that keep the meaning which an earlier release gave
 	// them. Every broker reports such values of all topics and of the cluster.
 	Settings []LegacySetting `json:"settings,omitempty"`
-	// Ephemeral says which of the broker's directories will not outlast its container, and why.
+	// Ephemeral describes which of the broker's directories will be lost with its container, and
+	// why.
 	Ephemeral string `json:"ephemeral,omitempty"`
 	// UnknownPolicy lists the imported topics whose cleanup policy under Kafka is not known.
 	UnknownPolicy []UnknownPolicy `json:"unknown_policy,omitempty"`
-	// Raised lists the first of the limits of retention that a restore has raised.
+	// Raised lists the first of the retention limits that a restore has raised.
 	Raised []RaisedLimit `json:"raised_limits,omitempty"`
 	// Hanging lists the hanging transactions in the partitions that the broker leads. TxnsSearched
-	// is false if it has not looked, because it lacks current metadata.
+	// is false if the broker has not searched for them, because its metadata is not current.
 	Hanging      []OpenTxn `json:"hanging_transactions,omitempty"`
 	TxnsSearched bool      `json:"transactions_searched,omitempty"`
 	// Security is nil for a user who may not describe settings.
 	Security *SecurityFacts `json:"security,omitempty"`
 	// Failing is Node.Background with the details that the caller may see.
 	Failing []FailingTask `json:"failing,omitempty"`
-	// Strays sums up the stray logs, which are on disk but not served, by topic and reason.
+	// Strays summarizes the stray logs, which are on disk but not served, by topic and reason.
 	Strays []StrayLogSummary `json:"strays,omitempty"`
 	// Losses lists the first of the losses that Node.Losses counts.
 	Losses []LostRecords `json:"losses,omitempty"`
@@ -50,8 +52,8 @@ type DescribeLogsResponse struct {
 	GossipUnreachable []int32 `json:"gossip_unreached,omitempty"`
 }
 
-// LegacySetting is a value that an earlier release stored or ran with, and that today would be refused or
-// interpreted differently.
+// LegacySetting is a value that an earlier release stored or ran with, and that this release would
+// reject or interpret differently.
 type LegacySetting struct {
 	Resource string `json:"resource"` // "topic orders", "broker 2" or "broker default"
 	Name     string `json:"name"`     // the option
@@ -73,8 +75,8 @@ type RaisedLimit struct {
 // UnknownPolicy is an imported topic whose cleanup policy nobody has set since the import.
 type UnknownPolicy struct {
 	Topic string `json:"topic"`
-	// KeepsAll is true if the import configured the topic to keep every record. Otherwise an earlier
-	// release imported the topic, and retention runs with the broker's defaults.
+	// KeepsAll is true if the import configured the topic to keep every record. Otherwise an
+	// earlier release imported the topic, and retention runs with the broker's defaults.
 	KeepsAll bool `json:"kept"`
 }
 
@@ -85,7 +87,7 @@ const (
 	DirFull    = "full"    // its disk has reached the reserve
 )
 
-// DirProblem is a log directory that refuses writes.
+// DirProblem describes a log directory that rejects writes.
 type DirProblem struct {
 	Path   string `json:"path"`
 	Kind   string `json:"kind"`
@@ -94,12 +96,12 @@ type DirProblem struct {
 
 // The problems that a log can have.
 const (
-	LogCorrupt        = "damaged"  // bytes are not those that were written
-	LogOpenFailed     = "unopened" // it cannot be opened, for another reason than damage
+	LogCorrupt        = "damaged"  // its bytes are not those that were written
+	LogOpenFailed     = "unopened" // it cannot be opened, for a reason other than corruption
 	LogDiffers        = "differs"  // bytes are not the leader's
 	LogCleanupBlocked = "held"     // it is not deleted or compacted although it should be
-	LogAheadOfLeader  = "ahead"    // an in-sync follower refuses to truncate committed records (From to To) that its leader lacks
-	LogAwaitsArchive  = "awaits"   // a leader lacks archived records (From to To), and serves nobody until it has them
+	LogAheadOfLeader  = "ahead"    // an in-sync follower will not truncate committed records (From to To) that its leader is missing
+	LogAwaitsArchive  = "awaits"   // a leader is missing archived records (From to To), and serves no clients until it has them
 )
 
 // LogProblem describes the problem of one log.
@@ -112,12 +114,12 @@ type LogProblem struct {
 	From      int64  `json:"from"` // the first offset that the problem affects
 	To        int64  `json:"to"`   // the offset after the last one that it affects
 	Bytes     int64  `json:"bytes"`
-	UntilMs   int64  `json:"until_ms"` // when it ends by itself, since 1970; 0: not known
+	UntilMs   int64  `json:"until_ms"` // when it ends automatically, since 1970; 0: not known
 	// HeldBy is the cause of LogCleanupBlocked: timestamps, replicas, transaction, room or failure.
 	HeldBy string `json:"held_by,omitempty"`
 	// Dir is the absolute path of its directory, if the broker knows it.
 	Dir         string      `json:"dir,omitempty"`
-	OtherCopies OtherCopies `json:"copies,omitzero"` // of a damaged log
+	OtherCopies OtherCopies `json:"copies,omitzero"` // of a corrupt log
 }
 
 // ChecksumRequest asks for the checksum of a range of offsets.

@@ -2,7 +2,7 @@ package kctlmsg
 
 import "slices"
 
-// The requests for mirrors. Any broker answers them.
+// The requests for mirrors. Any broker serves them.
 var (
 	// DescribeMirrors gives the whole status, gathered from the leaders and the controller.
 	DescribeMirrors = Method[MirrorsRequest, Mirrors]{DescribeMirrorsKey}
@@ -33,8 +33,9 @@ const (
 type MirrorsRequest struct {
 	Name       string `json:"name,omitempty"`
 	Partitions bool   `json:"partitions,omitempty"` // list every partition, not only those with an error
-	// WithinMs, unless it is 0, asks for what the source has shown within so many milliseconds. The
-	// brokers ask it again if they must, and set Mirror.Stale until it has answered.
+	// WithinMs, unless it is 0, asks for source information that is at most this many milliseconds
+	// old. The brokers poll the source again if necessary, and set Mirror.Stale until it has
+	// responded.
 	WithinMs int64 `json:"within_ms,omitempty"`
 }
 
@@ -42,7 +43,7 @@ type MirrorsRequest struct {
 type Mirrors struct {
 	Failure
 	Mirrors []Mirror `json:"mirrors"`
-	// Unreachable are the brokers that did not report. The lag of their partitions is unknown.
+	// Unreachable lists the brokers that did not report. The lag of their partitions is unknown.
 	Unreachable []int32 `json:"unreached,omitempty"`
 }
 
@@ -54,24 +55,24 @@ type Mirror struct {
 	Restored bool              `json:"restored,omitempty"` // this cluster was restored from a backup
 	Settings map[string]string `json:"settings"`           // secrets are hidden
 	MirrorLag
-	// SourceError says why the controller's last poll failed. PolledMs is the age of the last poll
-	// that succeeded; -1: none has.
+	// SourceError is the reason why the controller's last poll of the source failed. PolledMs is
+	// the age of the last poll that succeeded; -1: none has.
 	SourceError string        `json:"source_error,omitempty"`
 	PolledMs    int64         `json:"polled_ms"`
 	Stale       bool          `json:"stale,omitempty"` // see MirrorsRequest.WithinMs
 	Topics      []MirrorTopic `json:"topics"`
 	MirrorMetadata
-	// Waiting is what a cut-over waits for, or what was still active when the cut-over gave up.
+	// Waiting is what a cutover waits for, or what was still active when the cutover was abandoned.
 	Waiting []MirrorNote `json:"waiting,omitempty"`
 	// LateTopics are the selected topics that were created at the source after the cut-over.
 	LateTopics []string `json:"late_topics,omitempty"`
 	// Address is this cluster's bootstrap list, on the listener of the request.
 	Address string `json:"address"`
-	// BroadACLs are copied ACLs that reach more than the mirror's topics and groups.
+	// BroadACLs are mirrored ACLs that apply to more than the mirror's topics and groups.
 	BroadACLs []MirrorACL `json:"wide_acls,omitempty"`
 }
 
-// MirrorACL is an ACL that a mirror has copied. Its words are those of package acl.
+// MirrorACL is an ACL that a mirror has copied. Its values are spelled as in package acl.
 type MirrorACL struct {
 	Permission string `json:"permission"`
 	Principal  string `json:"principal"`
@@ -103,18 +104,18 @@ type MirrorNote struct {
 	Topic string `json:"topic,omitempty"`
 	Group string `json:"group,omitempty"`
 	Text  string `json:"text"`
-	// Kind sets apart the notes in MirrorMetadata that need attention. Notes of an unknown kind are
+	// Kind marks the notes in MirrorMetadata that need attention. Notes of an unknown kind are
 	// shown like the others.
 	Kind string `json:"kind,omitempty"`
 }
 
 // The values of MirrorNote.Kind.
 const (
-	NoteNotMirrored  = "uncopied"      // a selected topic is not being copied
-	NoteOtherSchemas = "other-schemas" // the source's schemas are left out, and Topic has others here
+	NoteNotMirrored  = "uncopied"      // a selected topic is not being mirrored
+	NoteOtherSchemas = "other-schemas" // the source's schemas are left out, and Topic has different ones here
 	NoteTokenURL     = "token-url"     // the mirror's token endpoint is not among the allowed URLs
-	NoteDeniedGroups = "denied-groups" // in MissingPermissions: offsets are not copied, which holds up a cut-over
-	NoteFreezeFailed = "unfreezable"   // in Waiting: the cut-over was given up, and Text says what to do
+	NoteDeniedGroups = "denied-groups" // in MissingPermissions: offsets are not mirrored, which blocks a cutover
+	NoteFreezeFailed = "unfreezable"   // in Waiting: the cutover was abandoned, and Text explains what to do
 	NoteRepeatedJobs = "jobs"          // a share group would run finished jobs again
 	NoteWarning      = "warning"       // anything else that can do harm
 )
@@ -123,26 +124,27 @@ const (
 type MirrorLag struct {
 	LagRecords int64 `json:"lag_records"`
 	LagMs      int64 `json:"lag_ms"`
-	// Records counts the offsets that the copy holds, so Records+LagRecords is the total to copy.
+	// Records counts the offsets that the mirror topic holds, so Records+LagRecords is the total to
+	// mirror.
 	Records          int64   `json:"records"`
 	RecordsPerSecond float64 `json:"records_per_second"`
 	BytesPerSecond   float64 `json:"bytes_per_second"`
 	LeftMs           int64   `json:"left_ms"` // until the lag is gone; -1 also if it does not shrink
-	// Last is the last known lag, and is set while the source cluster does not answer. LagRecords
+	// Last is the last known lag, and is set while the source cluster does not respond. LagRecords
 	// is then only a lower bound, so a lag of 0 is reported as -1 (unknown).
 	Last *LastLag `json:"last,omitempty"`
 	// UncheckedPartitions counts the partitions that may have keys which the source has deleted.
 	// They have not caught up, whatever their lag, until their keys have been compared with the
 	// source's.
 	UncheckedPartitions int `json:"unchecked_partitions,omitempty"`
-	// The following are set only for a whole mirror, which has then not caught up. OutdatedTopics
-	// counts the selected topics with LateRecords. OffsetsDue says that a copy which is new, resumed
-	// or recovered may still lack the offsets of its groups.
+	// The following fields are set only for a whole mirror, which has then not caught up.
+	// OutdatedTopics counts the selected topics with LateRecords. OffsetsDue indicates that a new,
+	// resumed or recovered mirror topic may still be missing the committed offsets of its groups.
 	OutdatedTopics int  `json:"outdated_topics,omitempty"`
 	OffsetsDue     bool `json:"offsets_due,omitempty"`
 }
 
-// LastLag is the lag when the source last answered, which was AgeMs ago; -1: at an unknown time.
+// LastLag is the lag when the source last responded, which was AgeMs ago; -1: at an unknown time.
 type LastLag struct {
 	Records int64 `json:"records"`
 	AgeMs   int64 `json:"age_ms"`
@@ -159,23 +161,24 @@ type MirrorTopic struct {
 	MirrorLag
 	Partitions []MirrorPartition       `json:"partitions,omitempty"`
 	Pending    []MirrorPendingDeletion `json:"pending,omitempty"`
-	// Unselected says that the topic is paused because the mirror's changed patterns no longer
+	// Unselected indicates that the topic is paused because the mirror's changed patterns no longer
 	// select it.
 	Unselected bool `json:"unselected,omitempty"`
-	// Frozen says that the source topic has been made to refuse new records. MaxBytesBeforeFreeze is the
-	// max.message.bytes that the topic had before, to be restored later; "" if it had none.
+	// Frozen indicates that writes to the source topic have been blocked. MaxBytesBeforeFreeze is
+	// the max.message.bytes that the topic had before, to be restored later; "" if it had none.
 	Frozen               bool   `json:"frozen,omitempty"`
 	MaxBytesBeforeFreeze string `json:"thaw_to,omitempty"`
-	// FreezeUnknown says that the source did not tell whether a freeze holds, so Frozen is what the
-	// cut-over saw. The source is asked only for a request with Partitions.
+	// FreezeUnknown indicates that the source did not report whether the freeze still applies, so
+	// Frozen is the state at the cutover. The source is asked only for a request with Partitions.
 	FreezeUnknown bool `json:"freeze_unknown,omitempty"`
-	// EndedAtMs is when the copy ended, in Unix milliseconds. Ends are the offsets up to which both
-	// sides were equal then, by partition. A failover has none.
+	// EndedAtMs is when mirroring of the topic ended, in Unix milliseconds. Ends are the offsets up
+	// to which both sides were equal then, by partition. A failover has none.
 	EndedAtMs int64   `json:"ended_at_ms,omitempty"`
 	Ends      []int64 `json:"ends,omitempty"`
-	// AdoptedAtMs is when the mirror made a copy of a topic that existed here; 0 if it did not.
+	// AdoptedAtMs is when the mirror turned an existing local topic into a mirror topic; 0 if it
+	// did not.
 	AdoptedAtMs int64 `json:"adopted_at_ms,omitempty"`
-	// LateRecords counts the offsets that the source has gained since the copy ended.
+	// LateRecords counts the offsets that the source has gained since mirroring ended.
 	LateRecords int64 `json:"late_records,omitempty"`
 }
 
@@ -215,8 +218,8 @@ type CreateMirrorRequest struct {
 	DryRun   bool              `json:"dry_run,omitempty"`
 }
 
-// MirrorPlan says what a new mirror copies. A refused request also returns as much of the plan as
-// is known.
+// MirrorPlan describes what a new mirror copies. A rejected request also returns as much of the
+// plan as is known.
 type MirrorPlan struct {
 	Failure
 	SourceID string         `json:"source_cluster_id"`
@@ -232,7 +235,7 @@ type PlannedTopic struct {
 	Records      int64  `json:"records"` // counts offsets, including gaps
 	Bytes        int64  `json:"bytes"`
 	Adopted      bool   `json:"adopted,omitempty"` // it exists here with the same id, and becomes read-only
-	RejectReason string `json:"refused,omitempty"` // why it cannot be copied
+	RejectReason string `json:"refused,omitempty"` // why it cannot be mirrored
 }
 
 // MirrorAction is the operation that ChangeMirror performs. Each one is safe to repeat.
@@ -242,9 +245,9 @@ type MirrorAction string
 const (
 	MirrorAlter  MirrorAction = "alter"
 	MirrorPause  MirrorAction = "pause"
-	MirrorResume MirrorAction = "resume" // also copies stopped topics again that were deleted here
-	// MirrorCutover returns at once. The topics are STOPPING until they are STOPPED, or MIRRORING
-	// again after the timeout or MirrorCancel.
+	MirrorResume MirrorAction = "resume" // also mirrors again the stopped topics that were deleted here
+	// MirrorCutover returns immediately. The topics are STOPPING until they are STOPPED, or
+	// MIRRORING again after the timeout or MirrorCancel.
 	MirrorCutover  MirrorAction = "cutover"
 	MirrorCancel   MirrorAction = "cancel"
 	MirrorFailover MirrorAction = "failover"
@@ -264,31 +267,32 @@ type ChangeMirrorRequest struct {
 	Freeze    bool              `json:"freeze,omitempty"`     // of MirrorCutover
 	TimeoutMs int64             `json:"timeout_ms,omitempty"` // of MirrorCutover; 0: five minutes
 	Deletions DeletionsChoice   `json:"deletions,omitempty"`  // of MirrorCutover
-	// RepeatJobs lets a cut-over go on although finished jobs will run again. DeleteAll implies it.
+	// RepeatJobs lets a cutover proceed although share groups will process finished records again.
+	// DeleteAll implies it.
 	RepeatJobs bool `json:"repeat_jobs,omitempty"`
 }
 
-// DeletionsChoice says what a cut-over does with the source's deletions that are still pending
+// DeletionsChoice specifies what a cutover does with the source's deletions that are still pending
 // here.
 type DeletionsChoice string
 
 // The values of DeletionsChoice.
 const (
-	DeleteUnlessEmpty DeletionsChoice = ""     // refuse if they would empty a partition
-	DeleteAfterAsking DeletionsChoice = "ask"  // refuse if there are any; the answer lists them
+	DeleteUnlessEmpty DeletionsChoice = ""     // fail if they would empty a partition
+	DeleteAfterAsking DeletionsChoice = "ask"  // fail if there are any; the response lists them
 	DeleteAll         DeletionsChoice = "all"  // apply them
 	DeleteNothing     DeletionsChoice = "keep" // drop them, and keep the records
 )
 
-// ChangeMirrorResponse says what a change did, or would do.
+// ChangeMirrorResponse describes what a change did, or would do.
 type ChangeMirrorResponse struct {
 	Failure
 	Topics []string `json:"topics"` // the topics that the change affects
 	// Losses has an entry for each partition that a failover or a recovery affects.
 	Losses []MirrorLoss `json:"losses,omitempty"`
 	Notes  []MirrorNote `json:"notes,omitempty"`
-	// Deletions are what a cut-over deletes here beyond the retention, or would delete if it were
-	// not refused. Keeps confirms DeleteNothing: the deletions are dropped.
+	// Deletions are what a cutover deletes here beyond the retention, or would have deleted if it
+	// had not been rejected. KeepsRecords confirms DeleteNothing: the deletions are dropped.
 	Deletions    []MirrorDeletion `json:"deletions,omitempty"`
 	KeepsRecords bool             `json:"keeps,omitempty"`
 	// Missing is what clients would miss after a cut-over at the time of the request.
@@ -315,8 +319,8 @@ type MirrorLoss struct {
 	// transactions that the failover aborts.
 	LagRecords int64     `json:"lag_records"`
 	Aborted    []OpenTxn `json:"aborted,omitempty"`
-	// A recovery removes the local offsets from From up to To. If FromScratch is set, it copies the whole
-	// partition again.
+	// A recovery removes the local offsets from From up to To. If FromScratch is set, it mirrors
+	// the whole partition again.
 	From        int64  `json:"from"`
 	To          int64  `json:"to"`
 	FromScratch bool   `json:"anew,omitempty"`
@@ -336,12 +340,12 @@ func (m Mirror) Ending() bool {
 	return m.State == StateStopping || slices.ContainsFunc(m.Topics, func(t MirrorTopic) bool { return t.State == StateStopping })
 }
 
-// Ended reports whether the topic's copy is over.
+// Ended reports whether mirroring of the topic has ended.
 func (t MirrorTopic) Ended() bool {
 	return t.EndedAtMs != 0 || t.State == StateStopped || t.State == StateReturning || t.State == StateReturned
 }
 
-// FailedOver reports whether a failover has ended the topic's copy.
+// FailedOver reports whether a failover has ended the mirroring of the topic.
 func (t MirrorTopic) FailedOver() bool { return t.EndedAtMs != 0 && len(t.Ends) == 0 }
 
 // Missed counts the offsets that the source deleted before they were copied.
@@ -357,7 +361,7 @@ func (x MirrorMetadata) SkippedOfKind(kind string) []MirrorNote {
 	return slices.DeleteFunc(slices.Clone(x.Skipped), func(n MirrorNote) bool { return n.Kind != kind })
 }
 
-// NotMirrored returns a note for each topic that a running mirror selects and does not copy.
+// NotMirrored returns a note for each topic that a running mirror selects but does not mirror.
 func (m Mirror) NotMirrored() []MirrorNote {
 	if !m.IsMirroring() {
 		return nil

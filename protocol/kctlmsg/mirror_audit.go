@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// RedactForAudit returns the body of a request as the audit log may show it. Of a mirror's settings it
-// keeps the names, and only those values that cannot be secrets, whatever the user has misspelt.
+// RedactForAudit returns the body of a request as the audit log may show it. It keeps the names of
+// a mirror's settings, but only those values that cannot be secrets, even if the user has misspelt
+// a name.
 func RedactForAudit(key int16, body []byte) []byte {
 	if key != CreateMirrorKey && key != ChangeMirrorKey {
 		return body

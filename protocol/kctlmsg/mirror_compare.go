@@ -22,7 +22,8 @@ type CompareRequest struct {
 	// Readers are the source's groups that have offsets in the mirror's topics. A mirror with a
 	// filter copies their ACLs.
 	Readers []string `json:"readers,omitempty"`
-	// Origins is what the source has copied from this cluster, or nil if the source does not tell.
+	// Origins is what the source has mirrored from this cluster, or nil if the source does not
+	// report it.
 	Origins *Origins `json:"origins,omitempty"`
 	// Missing asks what the clients of the topics that match Patterns, or of all topics, will miss.
 	// The broker reads the source for that.
@@ -30,7 +31,7 @@ type CompareRequest struct {
 	Patterns []string `json:"patterns,omitempty"`
 }
 
-// SourceSettings are the settings that are in force for a topic at the source.
+// SourceSettings are the effective settings of a topic at the source.
 type SourceSettings struct {
 	Name     string                   `json:"name"`
 	Settings map[string]SourceSetting `json:"settings"`
@@ -39,7 +40,7 @@ type SourceSettings struct {
 // SourceSetting is the value of one setting.
 type SourceSetting struct {
 	Value        string `json:"value"`
-	Explicit     bool   `json:"own,omitempty"` // it is no default of the brokers
+	Explicit     bool   `json:"own,omitempty"` // it is not a broker default
 	SynonymValue string `json:"as,omitempty"`  // the value of its config.OriginSynonym
 }
 
@@ -47,34 +48,35 @@ type SourceSetting struct {
 type SourceGroupSettings struct {
 	Name   string            `json:"name"`
 	Values map[string]string `json:"values"`
-	// Follows says that the group belongs to the source, so that the mirror copies its settings.
+	// Follows indicates that the group belongs to the source, so that the mirror copies its
+	// settings.
 	Follows  bool `json:"follows,omitempty"`
 	UsedHere bool `json:"used_here,omitempty"` // it has members here, or has committed here
 }
 
-// CompareResponse is the answer to a CompareRequest.
+// CompareResponse is the response to a CompareRequest.
 type CompareResponse struct {
 	Failure
 	Findings []MirrorFinding `json:"findings"`
 	Missing  []MissingItem   `json:"missing"` // nil if it was not asked for
 }
 
-// MirrorFinding is one thing in which a copy and its source are not known to be equal.
+// MirrorFinding is one respect in which the destination and its source are not known to be equal.
 type MirrorFinding struct {
 	Kind  FindingKind `json:"kind"`
 	Topic string      `json:"topic,omitempty"` // set for the settings of a topic
 	Text  string      `json:"text"`
 }
 
-// FindingKind says what a MirrorFinding means for the copy.
+// FindingKind classifies a MirrorFinding.
 type FindingKind string
 
 // The values of FindingKind.
 const (
 	FindingDiffers    FindingKind = "differs"    // the mirror should have made it equal
-	FindingIncomplete FindingKind = "incomplete" // it is on its way, or a failure kept it from being compared
-	FindingUnknown    FindingKind = "unknown"    // it cannot be compared with this login or these brokers
-	FindingChanged    FindingKind = "changed"    // one side has changed it since the copy ended
+	FindingIncomplete FindingKind = "incomplete" // it is still being mirrored, or a failure prevented the comparison
+	FindingUnknown    FindingKind = "unknown"    // it cannot be compared with these credentials or these brokers
+	FindingChanged    FindingKind = "changed"    // one side has changed it since mirroring ended
 	FindingIntended   FindingKind = "intended"   // the mirror leaves it as it is on purpose
 )
 

@@ -1,6 +1,7 @@
 package kctlmsg
 
-// MirrorFailback takes one step of `kctl mirror back`. Each step may be repeated.
+// MirrorFailback performs one step of `kctl mirror back`, which writes the records produced since a
+// mirror ended back to its source. Each step may be repeated.
 var MirrorFailback = Method[FailbackRequest, FailbackState]{MirrorFailbackKey}
 
 // MirrorFailbackKey is the API key of MirrorFailback.
@@ -14,9 +15,9 @@ const (
 	FailbackRead           FailbackStep = "read"   // changes nothing
 	FailbackBegin          FailbackStep = "begin"  // makes stopped topics read-only and pauses their cleanup
 	FailbackUnfreeze       FailbackStep = "thaw"   // lifts the freeze at the source
-	FailbackSaveCheckpoint FailbackStep = "mark"   // replaces the mark Prev of one topic by Next
+	FailbackSaveCheckpoint FailbackStep = "mark"   // replaces one topic's checkpoint Prev with Next
 	FailbackDone           FailbackStep = "done"   // records that the source has everything
-	FailbackCancel         FailbackStep = "cancel" // opens the topics again, and keeps their marks
+	FailbackCancel         FailbackStep = "cancel" // makes the topics writable again, and keeps their checkpoints
 )
 
 // FailbackRequest asks for one step of `kctl mirror back` on some topics of a mirror.
@@ -28,9 +29,9 @@ type FailbackRequest struct {
 	Next   FailbackCheckpoint `json:"next,omitzero"`
 }
 
-// FailbackCheckpoint records which batch `kctl mirror back` is sending for a partition: the local offsets
-// from From up to To are written at the source's offset Source. Before the first batch, only
-// Partition is set. If From equals To, no batch is on its way, and the source ends at Source.
+// FailbackCheckpoint records which batch `kctl mirror back` is sending for a partition: the local
+// offsets from From up to To are written at the source's offset Source. Before the first batch,
+// only Partition is set. If From equals To, no batch is in flight, and the source ends at Source.
 type FailbackCheckpoint struct {
 	Partition  int32 `json:"partition"`
 	ProducerID int64 `json:"producer_id"`
@@ -54,8 +55,8 @@ type FailbackTopic struct {
 	Partitions []FailbackPartition `json:"partitions"`
 }
 
-// FailbackPartition is the stored state of a partition. After FailbackBegin, a leader with this epoch or a
-// later one refuses producers.
+// FailbackPartition is the stored state of a partition. After FailbackBegin, a leader with this
+// epoch or a later one rejects producers.
 type FailbackPartition struct {
 	LeaderEpoch int32              `json:"leader_epoch"`
 	Checkpoint  FailbackCheckpoint `json:"mark"`

@@ -1,6 +1,7 @@
 package kctlmsg
 
-// MissingItem is one thing that clients have at a mirror's source, and will miss in this cluster.
+// MissingItem is something that clients have at a mirror's source, and that will be missing in this
+// cluster.
 type MissingItem struct {
 	Kind MissingKind `json:"kind"`
 	// Topics and Groups have all names that the texts and the command mention.
@@ -11,19 +12,19 @@ type MissingItem struct {
 	Advice string   `json:"advice"`
 	// TransactionalIDs has the ids that the entry takes from the source's list of transactions.
 	TransactionalIDs []string `json:"transactional_ids,omitempty"`
-	// Command carries out the end of the advice. The user replaces its words in capitals.
+	// Command performs the last step of the advice. The user replaces its upper-case placeholders.
 	Command       string `json:"command,omitempty"`
-	Unknown       bool   `json:"unknown,omitempty"` // the source does not tell whether it is missing
-	BlocksCutover bool   `json:"waits,omitempty"`   // it holds up a cut-over
+	Unknown       bool   `json:"unknown,omitempty"` // the source does not report whether it is missing
+	BlocksCutover bool   `json:"waits,omitempty"`   // a cutover waits for it
 }
 
-// MissingKind says what is missing.
+// MissingKind is the type of a MissingItem.
 type MissingKind string
 
 // The values of MissingKind.
 const (
 	MissingGroups      MissingKind = "groups"      // the offsets of groups that the source does not show
-	MissingJobs        MissingKind = "jobs"        // what share groups have finished above their start offsets
+	MissingJobs        MissingKind = "jobs"        // the records that share groups have finished above their start offsets
 	MissingPermissions MissingKind = "permissions" // those that no copied ACL carries over
 	MissingACLs        MissingKind = "acls"        // the effect of copied ACLs that match nothing here
 	MissingSchemas     MissingKind = "schemas"
@@ -40,8 +41,8 @@ func (m MissingItem) String() string {
 	return m.Note("").Text + " (`" + m.Command + "`)"
 }
 
-// Note returns the entry as a note for a mirror's status. A note can be hidden only for one topic
-// and one group, so it lacks the command, and the entry's texts must name no more than those.
+// Note returns the item as a note for a mirror's status. ACLs can hide a note only for one topic
+// and one group, so the note omits the command, and the item's texts must name no more than those.
 func (m MissingItem) Note(kind string) MirrorNote {
 	n := MirrorNote{Kind: kind, Text: m.Text + "; " + m.Advice}
 	if len(m.Topics) == 1 {

@@ -12,16 +12,18 @@ const (
 	NotifyTestTimeout = 8 * time.Second
 )
 
-// NotifyTestResponse is the answer to NotifyTest. Without a Failure, the receiver has taken the message.
+// NotifyTestResponse is the response to NotifyTest. Without a Failure, the receiver has accepted
+// the message.
 type NotifyTestResponse struct {
 	Failure
 	ID string `json:"id,omitempty"` // of the message; empty if none was sent
 }
 
-// NotifyConfig says which addresses for notifications a broker has. The addresses themselves are secrets.
+// NotifyConfig reports which notification URLs a broker has configured. The URLs themselves are
+// secrets.
 type NotifyConfig struct {
 	Webhook   bool `json:"webhook"`
 	Heartbeat bool `json:"heartbeat"`
-	// NoMetrics says that the broker has no HTTP port to scrape.
+	// NoMetrics indicates that the broker has no HTTP port to scrape.
 	NoMetrics bool `json:"no_metrics,omitempty"`
 }

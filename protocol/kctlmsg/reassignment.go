@@ -1,11 +1,11 @@
 package kctlmsg
 
-// The requests about replica moves (reassignments).
+// The requests about partition reassignments.
 var (
 	// StartReassignments begins throttled reassignments. The throttle ends with them.
 	StartReassignments = Method[ReassignRequest, ReassignResponse]{StartReassignmentsKey}
 	// DescribeBalance asks the controller how evenly replicas are spread over the brokers, and
-	// which moves it makes or plans.
+	// which reassignments it is running or planning.
 	DescribeBalance = Method[BalanceRequest, BalanceStatus]{DescribeBalanceKey}
 )
 
@@ -15,7 +15,7 @@ const (
 	DescribeBalanceKey    = 10011
 )
 
-// MinThrottle is the lowest rate of a move, in bytes per second.
+// MinThrottle is the lowest throttle of a reassignment, in bytes per second.
 const MinThrottle = 1024
 
 // ReassignRequest assigns partitions to new sets of replicas.
@@ -24,20 +24,20 @@ type ReassignRequest struct {
 	Reassignments []Reassignment `json:"moves"`
 }
 
-// Reassignment is the target list of replicas of a partition, with the preferred leader first.
+// Reassignment is the target replica list of a partition, with the preferred leader first.
 type Reassignment struct {
 	Topic     string  `json:"topic"`
 	Partition int32   `json:"partition"`
 	To        []int32 `json:"to"`
 }
 
-// ReassignResponse has an outcome for each move, unless the whole request is refused.
+// ReassignResponse has a result for each reassignment, unless the whole request is rejected.
 type ReassignResponse struct {
 	Reassignments []Failure `json:"moves"`
 	Failure
 }
 
-// BalanceRequest asks for the state of balancing. With Inputs, the answer has the data that kctl
+// BalanceRequest asks for the state of balancing. With Inputs, the response has the data that kctl
 // needs to make its own plan, instead of the controller's plan.
 type BalanceRequest struct {
 	Inputs bool `json:"inputs"`
@@ -46,23 +46,24 @@ type BalanceRequest struct {
 // BalanceStatus is the state of balancing.
 type BalanceStatus struct {
 	Auto    bool   `json:"auto"`
-	Cause   string `json:"cause,omitempty"`  // why automatic balancing wants to move replicas
-	Paused  string `json:"paused,omitempty"` // why automatic balancing starts no move
+	Cause   string `json:"cause,omitempty"`  // why automatic balancing wants to reassign replicas
+	Paused  string `json:"paused,omitempty"` // why automatic balancing starts no reassignment
 	Running int    `json:"running_moves"`
 	Waiting int    `json:"waiting_moves"`
-	// Plan is what a rebalance would do. It is nil while a broker is away or replicas move.
+	// Plan is what a rebalance would do. It is nil while a broker is unavailable or reassignments
+	// are running.
 	Plan *RebalancePlan `json:"plan,omitempty"`
 
 	// These fields are the planner's inputs. Traffic is the bytes per second that are written into
 	// one partition of each topic.
 	Traffic     map[string]int64 `json:"traffic,omitempty"`
 	Unavailable []BrokerRack     `json:"away,omitempty"` // the brokers that are fenced or draining
-	// Throttles lists the running moves that have a throttle.
+	// Throttles lists the running reassignments that have a throttle.
 	Throttles []ReassignmentThrottle `json:"throttles,omitzero"`
 	Failure
 }
 
-// ReassignmentThrottle is the throttle of a running move.
+// ReassignmentThrottle is the throttle of a running reassignment.
 type ReassignmentThrottle struct {
 	Topic          string `json:"topic"` // empty if the caller may not see the topic
 	Partition      int32  `json:"partition"`
@@ -75,13 +76,13 @@ type BrokerRack struct {
 	Rack string `json:"rack"`
 }
 
-// RebalancePlan summarizes the replica moves of a rebalance. It names no topic.
+// RebalancePlan summarizes the reassignments of a rebalance. It names no topic.
 type RebalancePlan struct {
 	Brokers    []BrokerPlan `json:"brokers"`       // by id
 	Partitions int          `json:"partitions"`    // that change
 	Replicas   int          `json:"replicas"`      // that are copied
 	Bytes      int64        `json:"bytes"`         // that are copied
-	Estimated  int          `json:"unknown_sizes"` // partitions whose size is taken from others
+	Estimated  int          `json:"unknown_sizes"` // partitions whose size is estimated from others
 }
 
 // BrokerPlan is one broker's part in a rebalance plan.
@@ -103,12 +104,13 @@ type BrokerLoad struct {
 	Bytes    int64 `json:"bytes"`
 }
 
-// StrandedReplica is a replica whose broker is down, and that cannot be moved to another broker.
+// StrandedReplica is a replica whose broker is down, and that cannot be reassigned to another
+// broker.
 type StrandedReplica struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	// Lost says that no other replica is known to have all committed records. The fields below it
-	// are zero if the partition has a leader.
+	// Lost indicates that no other replica is known to have all committed records. The fields below
+	// it are zero if the partition has a leader.
 	Lost bool `json:"lost,omitempty"`
 	// LiveEnd is the highest log end offset among the replicas on live brokers, or -1 if one of
 	// them did not report it. ArchiveEnd is the end offset in the object store. Each is 0 if there

@@ -2,18 +2,19 @@ package kctlmsg
 
 import "encoding/json"
 
-// RequestEffect says what a request that needs the permission to change something is for.
+// RequestEffect describes the effect of a request that needs the permission to change something.
 type RequestEffect struct {
-	// ReadOnly says that it changes nothing, as in a dry run.
+	// ReadOnly indicates that the request changes nothing, as in a dry run.
 	ReadOnly bool
-	// Async says that the brokers go on working after the answer.
+	// Async indicates that the brokers continue the work after the response.
 	Async bool
-	// FirstRequest is set if kctl repeats an order while it waits. It is the body of the first request.
+	// FirstRequest is set if kctl is repeating a request while it waits. It is the body of the
+	// first request.
 	FirstRequest []byte
 }
 
-// EffectOf reads a request's body as its handler will. So a field that the handler ignores cannot
-// make a change pass for a dry run.
+// EffectOf decodes a request's body exactly as its handler will, so that a field which the handler
+// ignores cannot disguise a change as a dry run.
 func EffectOf(key int16, body []byte) (in RequestEffect) {
 	switch key {
 	case Drain.key:

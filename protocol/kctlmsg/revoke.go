@@ -13,8 +13,8 @@ type RevokeRequest struct {
 	Undo      bool   `json:"undo,omitempty"`   // forget earlier revocations instead
 }
 
-// RevokeResponse is the answer to Revoke. It lists the brokers that have not confirmed the revocation.
-// Unless the answer has a Failure, the revocation is stored all the same.
+// RevokeResponse is the response to Revoke. It lists the brokers that have not confirmed the
+// revocation. Unless the response has a Failure, the revocation is stored nevertheless.
 type RevokeResponse struct {
 	Failure
 	Stopped     []int32 `json:"stopped,omitempty"`   // they have no connections, and catch up before they serve

@@ -18,7 +18,8 @@ type SchemaRequest struct {
 type SchemaResponse struct {
 	Status int    `json:"status"`
 	Body   []byte `json:"body,omitempty"`
-	// AllPatterns tells encoders, who may not describe settings, that karst.json.confluent is true.
+	// AllPatterns reports to encoders, whose users may not be allowed to describe settings, that
+	// karst.json.confluent is true.
 	AllPatterns bool `json:"all_patterns,omitempty"`
 }
 
@@ -30,10 +31,10 @@ const RegistryTopicPath = "/karst/topic"
 type RegistryTopic struct {
 	Name   string `json:"topic"`
 	Exists bool   `json:"exists"`
-	// Owned says that Karst's registry writes the topic. Otherwise the registry serves the topic
-	// read-only.
+	// Owned indicates that Karst's registry writes the topic. Otherwise the registry serves the
+	// topic read-only.
 	Owned bool `json:"owned"`
-	// Changed says that this call has adopted or released the topic, or would have.
+	// Changed indicates that this call has adopted or released the topic, or would have.
 	Changed  bool `json:"changed,omitempty"`
 	Subjects int  `json:"subjects"`
 	Versions int  `json:"versions"`

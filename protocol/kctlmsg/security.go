@@ -1,7 +1,7 @@
 package kctlmsg
 
-// SecurityFacts is what a broker knows about its own protection. It holds facts, without secrets or
-// principals; package health judges them.
+// SecurityFacts describes a broker's security configuration, without secrets or principals. Package
+// health evaluates it.
 type SecurityFacts struct {
 	Listeners []PortSecurity `json:"listeners"`
 	// The other ports are zero if they are not open.
@@ -18,9 +18,9 @@ type SecurityFacts struct {
 	Audit    bool `json:"audit"`
 
 	GroupACLs      int  `json:"group_acls,omitempty"`   // the ACLs whose principal is a group
-	HasGroupClaims bool `json:"reads_groups,omitempty"` // tokens give groups
+	HasGroupClaims bool `json:"reads_groups,omitempty"` // groups are read from OAuth tokens
 
-	ConsoleOpen   bool `json:"console_open"` // it shows records or makes changes without a login
+	ConsoleOpen   bool `json:"console_open"` // the console shows records or makes changes without authentication
 	PublicMetrics bool `json:"public_metrics"`
 
 	// The log directories and the files with secrets that every user of the broker's machine can
@@ -29,18 +29,18 @@ type SecurityFacts struct {
 	ReadableSecrets []string `json:"readable_secrets,omitempty"`
 }
 
-// PortSecurity is the protection of one port.
+// PortSecurity describes the protection of one port.
 type PortSecurity struct {
 	Name         string `json:"name,omitempty"` // of a listener
 	Exposed      bool   `json:"exposed"`        // other machines can reach it
 	Encrypted    bool   `json:"encrypted"`      // TLS is required, not optional
-	RequiresAuth bool   `json:"login"`          // every peer must log in
-	// Cleartext says that the port allows a login that sends the password or the token itself, such
-	// as PLAIN. SCRAM does not send it.
+	RequiresAuth bool   `json:"login"`          // every peer must authenticate
+	// Cleartext indicates that the port allows a mechanism that sends the password or the token
+	// itself, such as PLAIN. SCRAM does not send it.
 	Cleartext bool `json:"cleartext,omitempty"`
-	// AnyToken says that OAuth tokens pass without a signature, or from any issuer or for any
-	// audience.
+	// AnyToken indicates that OAuth tokens are accepted without a signature, or from any issuer or
+	// for any audience.
 	AnyToken bool `json:"any_token,omitempty"`
-	// AnyCA says that client certificates of every CA that the system trusts are accepted.
+	// AnyCA indicates that client certificates of every CA that the system trusts are accepted.
 	AnyCA bool `json:"any_ca,omitempty"`
 }

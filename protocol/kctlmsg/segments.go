@@ -11,8 +11,8 @@ type SegmentsRequest struct {
 	Dirs  []string `json:"dirs,omitempty"`
 }
 
-// Segments is the answer to DescribeSegments. It lacks the logs that cannot be read, and some more
-// if it would be very long.
+// Segments is the response to DescribeSegments. It omits the logs that cannot be read, and further
+// logs if it would be very long.
 type Segments struct {
 	Failure
 	Logs []LogSegments `json:"logs"`
@@ -26,7 +26,8 @@ type LogSegments struct {
 	Sizes     []int64 `json:"sizes"`
 	// IdleMs is the time since each was last written. Brokers of 0.8.0 do not report it.
 	IdleMs []int64 `json:"idle_ms,omitempty"`
-	// RetentionBytes is the present setting. It is only told in answer to Dirs.
+	// RetentionBytes is the current value of retention.bytes. It is reported only for a request
+	// with Dirs.
 	RetentionBytes int64 `json:"retention_bytes,omitempty"`
 }
 
@@ -41,8 +42,9 @@ func (l LogSegments) FirstWrittenWithin(ms int64) int {
 	return -1
 }
 
-// Freed returns the bytes that go when the log starts at an offset, and retention.bytes is keep,
-// which may be -1. Only whole segments go, and the newest one never for its size.
+// Freed returns the bytes that are deleted if the log start offset moves to start and
+// retention.bytes is keep, which may be -1. Only whole segments are deleted, and the active segment
+// is never deleted for its size.
 func (l LogSegments) Freed(start, keep int64) (freed int64) {
 	var left int64
 	for _, size := range l.Sizes {

@@ -1,36 +1,42 @@
 package kctlmsg
 
-// DeferredRecords is what a partition's leader knows of records that a share group's settings hold back.
+// DeferredRecords is what a partition's leader knows about the records that a share group's
+// settings hold back.
 type DeferredRecords struct {
-	// Retries counts the unfinished records that the group has gone past: those that have begun a
-	// pause, whose lock was renewed, or that were deleted while locked. Paused are still in a pause.
+	// Retries counts the unfinished records that the group has moved past: those that have begun a
+	// retry backoff, whose lock was renewed, or that were deleted while locked. Paused counts those
+	// that are still backing off.
 	Retries int64 `json:"retries,omitempty"`
 	Paused  int64 `json:"paused,omitempty"`
-	// AwaitingDLQ records wait for their dead letters. Retries counts them too, since others pass them.
+	// AwaitingDLQ counts the records that are waiting to be written to the dead-letter topic.
+	// Retries includes them, since later records overtake them.
 	AwaitingDLQ int64 `json:"kept,omitempty"`
-	// Failed counts the records that have failed for good since one was accepted, if they are many.
+	// Failed counts the records that have failed permanently since one was last accepted, if there
+	// are many.
 	Failed int64 `json:"failed,omitempty"`
 	// OverdueMs is the longest time for which one of the other Retries has been due.
 	OverdueMs int64 `json:"overdue_ms,omitempty"`
 	// Delayed counts the offsets at the end of the log that wait for the group's delay, DelayMs.
 	Delayed int64 `json:"delayed,omitempty"`
 	DelayMs int64 `json:"delay_ms,omitempty"`
-	// Full says that the window has no room for the next record of the log.
+	// Full indicates that the window of in-flight records has no room for the next record of the
+	// log.
 	Full bool `json:"full,omitempty"`
 
 	Locks LockStats `json:"locks,omitzero"`
-	// Counted is newer than the stored counts, and covers all deleted records. Without it, Counting
-	// says that the leader is about to count those.
+	// Counted is newer than the stored counts, and covers all deleted records. If it is nil,
+	// Counting indicates that the leader is about to count those.
 	Counted  *DiscardedRecords `json:"counted,omitempty"`
 	Counting bool              `json:"counting,omitempty"`
 }
 
-// LockStats tells how the members of a share group fare with their locks.
+// LockStats counts the renewed and expired acquisition locks of a share group's members.
 type LockStats struct {
 	// Renewed counts the records that are held under a renewed lock, the oldest for RunningMs.
 	Renewed   int64 `json:"renewed,omitempty"`
 	RunningMs int64 `json:"running_ms,omitempty"`
-	// Expired counts the locks that have lately run out after DurationMs. Again says that this repeats.
+	// Expired counts the locks that have recently expired after DurationMs. Again indicates that
+	// this has happened repeatedly.
 	Expired    int64 `json:"expired,omitempty"`
 	DurationMs int64 `json:"duration_ms,omitempty"`
 	Again      bool  `json:"again,omitempty"`
@@ -42,11 +48,11 @@ func (l *LockStats) Add(o LockStats) {
 	l.Expired, l.DurationMs, l.Again = l.Expired+o.Expired, max(l.DurationMs, o.DurationMs), l.Again || o.Again
 }
 
-// LongJobMs is for how long a running job explains why other records wait.
+// LongJobMs is how long the processing of one record counts as the reason why other records wait.
 const LongJobMs = 3_600_000
 
-// KeepMembersBusy reports whether long jobs explain why members take no other records. Half of the members are
-// enough, because a job shows only from its first renewal on.
+// KeepMembersBusy reports whether long-running jobs explain why the members take no other records.
+// Half of the members are enough, because a job is visible only from its first lock renewal on.
 func (l LockStats) KeepMembersBusy(members int) bool {
 	return l.Renewed > 0 && 2*l.Renewed >= int64(members) && l.RunningMs < LongJobMs
 }
@@ -55,17 +61,19 @@ func (l LockStats) KeepMembersBusy(members int) bool {
 // since its last reset.
 type DiscardedRecords struct {
 	Records int64 `json:"records,omitempty"`
-	// Dropped are the latest that ran out of deliveries without a dead letter, or whose dead letter
-	// was refused.
+	// Dropped has the latest records that exceeded their delivery limit without a dead-letter
+	// record, or whose dead-letter record was rejected.
 	Dropped DiscardStreak `json:"dropped,omitzero"`
-	// Deleted left the log unfinished. It lasts until a user dismisses it, which keeps only LastMs.
+	// Deleted has the records that were deleted from the log before they were finished. It lasts
+	// until a user dismisses it, which keeps only LastMs.
 	Deleted DiscardStreak `json:"deleted,omitzero"`
 }
 
 // IsUpperBound reports whether Records includes deleted offsets, some of which may have held no record.
 func (g DiscardedRecords) IsUpperBound() bool { return g.Deleted.LastMs != 0 }
 
-// DiscardStreak counts records that were given up with less than DiscardStreakMs between one and the next.
+// DiscardStreak counts records that were discarded with less than DiscardStreakMs between one and
+// the next.
 type DiscardStreak struct {
 	Records int64 `json:"records"`
 	From    int64 `json:"from"`    // the lowest of their offsets
@@ -82,28 +90,31 @@ func (s DiscardStreak) IsOngoing(nowMs int64) bool {
 
 // ShareProgress is the part of a TopicProgress that only share groups have.
 type ShareProgress struct {
-	// Paused and Delayed records wait as the group's settings order. They are no part of Lag.
+	// Paused counts the records in a retry backoff, and Delayed those that wait for the group's
+	// delivery delay. Neither is part of Lag.
 	Paused  int64 `json:"paused,omitempty"`
 	Delayed int64 `json:"delayed,omitempty"`
-	Full    int   `json:"full,omitempty"` // partitions whose window is full
+	Full    int   `json:"full,omitempty"` // partitions whose window of in-flight records is full
 	GivenUp int64 `json:"given_up,omitempty"`
-	AtMost  bool  `json:"at_most,omitempty"` // see GivenUp.IsUpperBound
-	// Dropped has the streaks that last, by partition. A reset to a streak's From skips no unfinished
-	// record. Deleted are lost and not dismissed, and Uncounted of them are still to be stored.
+	AtMost  bool  `json:"at_most,omitempty"` // the count of discarded records above is only an upper bound
+	// Dropped has the ongoing streaks of discarded records, by partition. A reset to a streak's
+	// From skips no unfinished record. Deleted counts the records that are lost and not dismissed,
+	// and Uncounted those of them that have yet to be added to the stored counts.
 	Uncounted int64                   `json:"uncounted,omitempty"`
 	Dropped   map[int32]DiscardStreak `json:"dropped,omitempty"`
 	Deleted   int64                   `json:"deleted,omitempty"`
-	// Measured counts the partitions whose leader has reported these figures.
+	// Measured counts the partitions whose leader has reported these values.
 	Measured int `json:"measured,omitempty"`
 
 	Locks     LockStats `json:"locks,omitzero"`
 	Compacted bool      `json:"compacted,omitempty"` // the topic's cleanup.policy has compact
-	// Kept and Failed are the sums of those in Waits. Kept records are no part of Lag.
+	// Kept counts the records that are waiting to be written to the dead-letter topic, which are
+	// not part of Lag. Failed is the sum of DeferredRecords.Failed.
 	Kept   int64 `json:"kept,omitempty"`
 	Failed int64 `json:"failed,omitempty"`
 
-	// WaitsMs is the sum of the delay and all pauses of one record. It and the topic's RetentionMs
-	// are set only if the retention is too short for it.
+	// WaitsMs is the sum of the delivery delay and all retry backoffs of one record. It and the
+	// topic's RetentionMs are set only if the retention is shorter than that requires.
 	WaitsMs     int64 `json:"waits_ms,omitempty"`
 	RetentionMs int64 `json:"retention_ms,omitempty"`
 }

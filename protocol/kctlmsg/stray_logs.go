@@ -1,6 +1,6 @@
 package kctlmsg
 
-// Prune deletes the stray logs of the answering broker.
+// Prune deletes the stray logs of the responding broker.
 var Prune = Method[PruneRequest, PruneResponse]{10012}
 
 // PruneRequest names the stray logs to delete. Without Paths, it deletes nothing and lists all
@@ -18,7 +18,7 @@ type PruneResponse struct {
 	Failure
 }
 
-// StrayLog is a stray log: a log on disk that the broker has set aside and does not serve.
+// StrayLog is a log on disk that the broker has quarantined and does not serve.
 type StrayLog struct {
 	Path      string `json:"path"`
 	Topic     string `json:"topic"`
@@ -28,7 +28,7 @@ type StrayLog struct {
 	Kept      bool   `json:"kept,omitempty"` // it does not expire, and only --kept deletes it
 }
 
-// StrayLogSummary sums up the stray logs of one topic that are kept for the same reason.
+// StrayLogSummary summarizes the stray logs of one topic that are kept for the same reason.
 type StrayLogSummary struct {
 	Topic       string  `json:"topic"`
 	Partitions  []int32 `json:"partitions"` // one entry for each stray
@@ -39,6 +39,6 @@ type StrayLogSummary struct {
 	Path        string  `json:"path,omitempty"` // of the first log
 	// Paths has the directory for each entry of Partitions.
 	Paths []string `json:"paths,omitempty"`
-	// UntilRebuilt says that the logs are Kept only until their replicas have been copied again.
+	// UntilRebuilt indicates that the logs are Kept only until their replicas have been rebuilt.
 	UntilRebuilt bool `json:"replaced,omitempty"`
 }

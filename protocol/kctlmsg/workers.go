@@ -18,7 +18,7 @@ const (
 	workerCount = 4
 )
 
-// ErrBusy refuses a request because the queue is full.
+// ErrBusy rejects a request because the queue is full.
 var ErrBusy = errors.New("too many requests are waiting; try again")
 
 // Workers runs handlers that wait for the metadata log, a disk or another broker. A connection's goroutine must not wait.
@@ -51,15 +51,15 @@ func (w *Workers) work(ctx context.Context) {
 }
 
 // Queue returns the protocol.API that serves the method on a worker. If the queue is full, the
-// value busy is sent as the answer.
+// value busy is sent as the response.
 //
 //go:noinline
 func (m Method[Q, A]) Queue(w *Workers, busy A, serve func(context.Context, Q) A) protocol.API {
 	return m.QueueCall(w, busy, func(ctx context.Context, _ *protocol.Call, q Q) A { return serve(ctx, q) })
 }
 
-// QueueCall is like Queue, but also passes the call to serve, for answers that depend on the caller
-// or on its listener.
+// QueueCall is like Queue, but also passes the call to serve, for responses that depend on the
+// caller or on its listener.
 //
 //go:noinline
 func (m Method[Q, A]) QueueCall(w *Workers, busy A, serve func(context.Context, *protocol.Call, Q) A) protocol.API {

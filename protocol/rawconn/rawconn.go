@@ -2,9 +2,9 @@
 //
 // It is for callers that a client library does not suit, because the library encodes every request
 // anew, allocates every response, and reads a response before its caller can reserve the memory.
-// The caller dials, logs in, chooses each request's version and sets the deadlines. A broker
-// answers the requests of a connection in order, so all of them have the correlation id 0. After an
-// error the position in the stream is unknown, and the caller must close the connection.
+// The caller dials, authenticates, chooses each request's version and sets the deadlines. A broker
+// responds to the requests of a connection in order, so all of them have the correlation id 0.
+// After an error the position in the stream is unknown, and the caller must close the connection.
 package rawconn
 
 import (
@@ -25,7 +25,7 @@ import (
 type Conn struct {
 	net.Conn
 	ClientID         string
-	MaxResponseBytes int // Receive refuses a larger response
+	MaxResponseBytes int // Receive rejects a larger response
 
 	buffer []byte // holds the response that Receive returned last
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// fakeConn is a connection that answers with fixed bytes, and records what is written to it.
+// fakeConn is a connection that responds with fixed bytes, and records what is written to it.
 type fakeConn struct {
 	net.Conn
 	responses, requests bytes.Buffer

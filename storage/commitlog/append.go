@@ -19,16 +19,16 @@ type AppendResult struct {
 	End         int64 // the log end offset after this append
 }
 
-// AppendOptions is what an append needs besides its batch.
+// AppendOptions holds the arguments of an append other than the batch.
 type AppendOptions struct {
 	Epoch int32     // the leader epoch of the caller
 	Now   time.Time // when the request arrived
-	// Marker says that the batch is the control batch that ends a transaction. A marker for a
+	// Marker indicates that the batch is the control batch that ends a transaction. A marker for a
 	// finished transaction is accepted, because the coordinator retries it (KAFKA-19999).
 	Marker bool
 	// Guard, unless nil, is the producer's transaction state from before the caller asked the
-	// coordinator. Records are refused if a marker has been written since, because their
-	// transaction has then ended. A marker is refused if a transaction has started or ended since.
+	// coordinator. Records are rejected if a marker has been written since, because their
+	// transaction has then ended. A marker is rejected if a transaction has started or ended since.
 	Guard *producer.TxnGuard
 	// Held, unless nil, is checked under the append lock. While it is set, appends get ErrHeld.
 	Held *atomic.Bool
@@ -37,13 +37,13 @@ type AppendOptions struct {
 // ErrHeld rejects an append because of AppendOptions.Held.
 var ErrHeld = errors.New("appends are on hold")
 
-// Append appends one batch as the leader. It stamps offset and epoch into b, writes it with one
-// system call and does not keep it.
+// Append appends one batch as the leader. It sets the base offset and the leader epoch in b, writes
+// it with one system call and does not retain it.
 //
-// It refuses with *StaleEpochError, *SegmentTooSmallError, the errors of producer.State.Check or
-// CheckMarker, *producer.TxnStateError if b does not match o.Marker, *producer.TxnChangedError for
-// o.Guard, *files.FullError, *files.StallError, *files.OfflineError or *files.CorruptError. Any
-// other error is a failed write that was rolled back.
+// It rejects the batch with *StaleEpochError, *SegmentTooSmallError, the errors of
+// producer.State.Check or CheckMarker, *producer.TxnStateError if b does not match o.Marker,
+// *producer.TxnChangedError for o.Guard, *files.FullError, *files.StallError, *files.OfflineError
+// or *files.CorruptError. Any other error is a failed write that was rolled back.
 func (l *Log) Append(b batch.Batch, o AppendOptions) (AppendResult, error) {
 	if err := l.readyToWrite(); err != nil {
 		return AppendResult{}, err
@@ -73,7 +73,7 @@ func (l *Log) WriterIdle() bool {
 }
 
 // markerOf parses b as a transaction marker if the caller expects a marker. If the caller expects
-// data, it refuses a control batch.
+// data, it rejects a control batch.
 func markerOf(b batch.Batch, expected bool) (m producer.Marker, err error) {
 	if !expected {
 		if b.Control() {
@@ -101,16 +101,16 @@ func (l *Log) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 	return l.writer.mu.producers.Guard(producerID), nil
 }
 
-// CheckWritable returns a *StallError or a *FullError while the log's directory refuses producers. It
-// takes no lock. Callers can poll it, because no append is needed to notice that the disk is
-// writable again.
+// CheckWritable returns a *StallError or a *FullError while the log directory rejects writes from
+// producers. It takes no lock. Callers can poll it, because no append is needed to detect that the
+// disk is writable again.
 func (l *Log) CheckWritable() error {
 	h := l.dir()
 	return cmp.Or(h.stallError(), h.fullError(forProducer, 0))
 }
 
-// readyToWrite loads the log for a write. While the disk is stalled it returns an error at once, so
-// that the caller does not wait for a lock that a hung write holds.
+// readyToWrite loads the log for a write. While the disk is stalled it returns an error
+// immediately, so that the caller does not wait for a lock that a hung write holds.
 func (l *Log) readyToWrite() error {
 	if err := l.dir().stallError(); err != nil {
 		return cmp.Or(l.health.check(), err)

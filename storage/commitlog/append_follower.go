@@ -10,18 +10,19 @@ import (
 
 // AppendAsFollower appends batches that the leader of the given epoch has sent, and keeps their
 // offsets and epochs. They must continue the log; gaps from compaction are accepted. An incomplete
-// last batch is ignored. Batches appended before an error stay, and end is always the log end
-// offset.
+// last batch is ignored. Batches appended before an error remain in the log, and end is always the
+// log end offset.
 //
-// Errors: *batch.CorruptError for a damaged batch; *ContinuityError for a late or repeated response; *StaleEpochError if a
-// batch's epoch is below the log's last or above epoch, or SetEpoch has announced a newer one; disk errors as in Append.
+// Errors: *batch.CorruptError for a corrupt batch; *ContinuityError for a late or repeated
+// response; *StaleEpochError if a batch's epoch is below the log's last or above epoch, or SetEpoch
+// has announced a newer one; disk errors as in Append.
 func (l *Log) AppendAsFollower(epoch int32, p []byte) (end int64, err error) {
 	return appendBatches(l, forFollower, epoch, p)
 }
 
-// AppendAsInSyncFollower is AppendAsFollower for a follower that the high watermark waits for. A marker cannot
-// overtake the records before it, so these may use more of the disk's reserve while a transaction
-// is to be ended.
+// AppendAsInSyncFollower is AppendAsFollower for a follower that the high watermark waits for. A
+// transaction marker can be replicated only after the records before it, so while a transaction has
+// yet to complete, these records may use more of the disk reserve.
 func AppendAsInSyncFollower(l *Log, epoch int32, p []byte) (end int64, err error) {
 	if l.dir().space.Full() && (l.txns.Load().FirstUnstableOffset() >= 0 || hasControlBatch(p)) {
 		return appendBatches(l, forOpenTxn, epoch, p)
@@ -88,9 +89,10 @@ func lastGapEnd(end int64, batches []batch.Batch) (base int64) {
 	return base
 }
 
-// startsInside reports whether an empty log starts inside the first batch of p, and returns that batch's base offset.
-// After DeleteRecords the leader's log may start there, but it sends the whole batch. The follower restarts its log at the
-// batch, and its caller must raise the start again; see LogStartState.FollowLeader.
+// startsInside reports whether an empty log starts inside the first batch of p, and returns that
+// batch's base offset. After DeleteRecords the leader's log may start inside a batch, but the
+// leader sends the whole batch. The follower restarts its log at that batch, and its caller must
+// raise the log start offset again; see LogStartState.FollowLeader.
 func (w *writer) startsInside(p []byte) (base int64, inside bool) {
 	start := w.start.Load()
 	if start != w.end.Load() {
@@ -103,9 +105,9 @@ func (w *writer) startsInside(p []byte) (base int64, inside bool) {
 	return b.BaseOffset(), b.BaseOffset() >= 0 && b.BaseOffset() < start && b.LastOffset() >= start
 }
 
-// splitBatchesLocked splits p into batches and checks all of them before the first is written. The
-// parameter follows is the leader epoch that this follower knows. Batches of a newer epoch are
-// refused: the leader's log may have changed since the follower checked it for divergence.
+// splitBatchesLocked splits p into batches and validates all of them before the first is written.
+// The parameter follows is the leader epoch that this follower knows. Batches of a newer epoch are
+// rejected, because the leader's log may have changed since the follower checked it for divergence.
 func (w *writer) splitBatchesLocked(follows int32, p []byte) ([]batch.Batch, error) {
 	if err := w.health.check(); err != nil {
 		return nil, err
@@ -160,9 +162,9 @@ func (w *writer) writeBatchesLocked(why writePurpose, p []byte, batches []batch.
 	if err != nil {
 		return 0, err
 	}
-	// If the current leader epoch has no records yet, move its start behind these batches of older
-	// epochs. That must happen before they can be read, because a leader that copies from another
-	// cluster is then asked where the older epochs end.
+	// If the current leader epoch has no records yet, move its start offset past these batches of
+	// older epochs. That must happen before they become readable, because followers then ask an
+	// ingesting leader where the older epochs end.
 	if e, last := w.epochs.Load(), batches[n-1]; e.current.Epoch > max(e.last, last.LeaderEpoch()) {
 		lead := files.EpochStart{Epoch: e.current.Epoch, Start: last.NextOffset()}
 		w.epochs.Store(&epochList{starts: e.starts, current: lead, last: e.last})

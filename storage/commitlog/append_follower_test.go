@@ -8,7 +8,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// What a follower is about to do in an old leadership must not happen to the log of a later one, which may be its own.
+// A pending append or truncation of a follower in an old leader epoch must not affect the log in a
+// later epoch, in which this replica may be the leader.
 func TestFollowerWritesWithStaleEpochAreRejected(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	if _, err := l.AppendAsFollower(3, fixture.Spec{At: 0, Leader: 3}.Build()); err != nil {
@@ -32,7 +33,8 @@ func TestFollowerWritesWithStaleEpochAreRejected(t *testing.T) {
 	}
 }
 
-// A follower that catches up copies batches of older epochs after it was told of the newest: they end where the log ends.
+// A follower that is catching up appends batches of older epochs after it has learned the newest
+// epoch. Those epochs end at the log end.
 func TestEpochEndOffsetsFollowReplicatedBatches(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	if err := l.SetEpoch(7); err != nil {
@@ -54,7 +56,8 @@ func TestEpochEndOffsetsFollowReplicatedBatches(t *testing.T) {
 	}
 }
 
-// The leader's log start may lie inside a batch. A follower that begins there is sent all of the batch.
+// The leader's log start offset may lie inside a batch. A follower that starts there receives the
+// whole batch.
 func TestFollowerAcceptsBatchThatSpansLogStart(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	if err := l.TruncateFully(fixture.AnyEpoch, 22); err != nil {
@@ -71,13 +74,14 @@ func TestFollowerAcceptsBatchThatSpansLogStart(t *testing.T) {
 	if got := logtest.BaseOffsets(logtest.ReadAll(t, l, 22)); len(got) != 2 || got[0] != 20 {
 		t.Errorf("batches at %v", got)
 	}
-	// With something in the log it is a late answer.
+	// If the log is not empty, the same batch is a late response.
 	if _, err := l.AppendAsFollower(0, fixture.Spec{At: 23, N: 4}.Build()); !errors.As(err, new(*ContinuityError)) {
 		t.Errorf("a batch that overlaps the end: %v", err)
 	}
 }
 
-// A leadership ends while a write of it hangs: who takes part in the cluster must not hang with it.
+// The leader epoch changes while a write hangs. The caller, which keeps the broker in the cluster,
+// must not hang with it.
 func TestSetEpochDoesNotWaitForHungWrite(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	if err := l.SetEpoch(4); err != nil {
@@ -102,9 +106,9 @@ func TestSetEpochDoesNotWaitForHungWrite(t *testing.T) {
 	}
 }
 
-// No leader has batches of a leadership after its own. What was asked for in one and read in a later one, of which the
-// follower knows nothing yet, may not continue its log at all, and would hide from the next leader where the two part
-// (KAFKA-18723).
+// A fetch may be sent in one leader epoch and served in a later one that the follower does not know
+// yet. Its batches may not continue the follower's log, and would hide the divergence from the next
+// leader (KAFKA-18723).
 func TestFollowerRejectsBatchesOfNewerEpoch(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	end, err := l.AppendAsFollower(5, fixture.Spec{At: 0, Leader: 5}.Build())

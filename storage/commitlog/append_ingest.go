@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// IngestEpochError refuses a copied batch whose leader epoch is not below the partition's.
+// IngestEpochError rejects an ingested batch whose leader epoch is not below the partition's own.
 type IngestEpochError struct{ Ingested, Own int32 }
 
 func (e *IngestEpochError) Error() string {
@@ -16,13 +16,13 @@ func (e *IngestEpochError) Error() string {
 		"source's (%d)", e.Own, e.Ingested)
 }
 
-// AppendIngested is AppendAsFollower for a leader that copies from another cluster, in its own leader
-// epoch. It also returns the number of records and of bytes in p's whole batches.
+// AppendIngested is AppendAsFollower for a leader that ingests batches from another cluster; epoch
+// is this leader's own epoch. It returns the number of records and of bytes in p's whole batches.
 //
-// The copied epochs must be below the leader's own, because a batch with that epoch would look as
-// if this leader had written it. A batch without an epoch is stamped, in p, with the epoch of the
-// batch before it, or 0. Otherwise followers would truncate to their high watermark at each
-// election, and lose committed records.
+// The epochs of the ingested batches must be below the leader's own, because a batch with that
+// epoch would look as if this leader had written it. A batch without an epoch is modified in p to
+// have the epoch of the batch before it, or 0. Otherwise followers would truncate to their high
+// watermark at each election, and lose committed records.
 //
 // Errors: *IngestEpochError, before anything is written; those of AppendAsFollower.
 func (l *Log) AppendIngested(epoch int32, p []byte) (records, bytes int, err error) {
@@ -57,8 +57,8 @@ func (l *Log) AppendIngested(epoch int32, p []byte) (records, bytes int, err err
 	return records, bytes, err
 }
 
-// DropIngestedProducers forgets the producers of a copy that has ended before the given leader
-// epoch; see producer.IngestEpochGap. Otherwise the first batch of that epoch does so.
+// DropIngestedProducers drops the producers of an ingest that ended before the given leader epoch;
+// see producer.IngestEpochGap. Without this call, the first batch of that epoch drops them.
 func (l *Log) DropIngestedProducers(epoch int32) error {
 	if err := l.readyToWrite(); err != nil {
 		return err

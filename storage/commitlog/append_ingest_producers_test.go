@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// localEpoch is the lowest leader epoch after a copy whose batches have the epoch 0.
+// localEpoch is the lowest leader epoch after an ingest whose batches have the epoch 0.
 const localEpoch = producer.IngestEpochGap
 
 // firstBatchOf describes the first batch of a producer.
@@ -36,7 +36,7 @@ func reopenWithOldSnapshot(t *testing.T, disk vfs.FS, l *Log) *Log {
 	return openTest(t, disk, afterCleanShutdown(ends))
 }
 
-// reopenings are the ways in which a log gets its producer state anew.
+// reopenings are the ways in which a log rebuilds its producer state.
 var reopenings = map[string]func(*testing.T, vfs.FS, *Log) *Log{
 	"no restart": func(_ *testing.T, _ vfs.FS, l *Log) *Log { return l },
 	"snapshot": func(t *testing.T, disk vfs.FS, l *Log) *Log {
@@ -73,7 +73,7 @@ func TestLeaderEpochJumpDropsIngestedProducers(t *testing.T) {
 			}
 
 			l = reopen(t, disk, l)
-			for id := range int64(3) { // a retry, a batch like the copied one, and one of a lower producer epoch
+			for id := range int64(3) { // a retry, a batch like the ingested one, and one of a lower producer epoch
 				a, err := l.Append(firstBatchOf(1+id, 0, 0).Build(), inEpoch(localEpoch+1))
 				if err != nil || a.Duplicate != (id == 0) || a.First != 3+id {
 					t.Errorf("%s, leads %t: producer %d gets %+v, %v", name, isLeader, 1+id, a, err)
@@ -92,7 +92,7 @@ func TestTxnGuardIgnoresIngestedProducers(t *testing.T) {
 	}
 }
 
-// Apache Kafka takes the snapshot as it is.
+// Apache Kafka would use all producers in the snapshot.
 func TestSnapshotAfterIngestHasNoIngestedProducers(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// ingestEpoch is the leader epoch of the copying logs in these tests.
+// ingestEpoch is the leader epoch of the ingesting logs in these tests.
 const ingestEpoch = 100
 
 func mustIngest(t *testing.T, l *Log, specs ...fixture.Spec) {
@@ -61,8 +61,8 @@ func TestIngestKeepsOffsetGapsAndLargeBatches(t *testing.T) {
 	}
 }
 
-// TestIngestedProducersStayDroppedAfterCompaction replays the log without snapshots, after the marker has
-// outlived delete.retention.ms. The producer's batch is still there.
+// The log is recovered without snapshots, after the marker has exceeded delete.retention.ms. The
+// producer's batch is still in the log.
 func TestIngestedProducersStayDroppedAfterCompaction(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, with(compacting))
@@ -149,8 +149,8 @@ func TestRewindKeepsLocalRecordsIfMarkFileIsMissing(t *testing.T) {
 	}
 }
 
-// A batch far above the log's end gets a segment of its own. If that segment stayed without the
-// batch, the log would end at an offset to which no batch can bring a follower.
+// A batch far above the log end gets a segment of its own. If that segment remained without the
+// batch, the log would end at an offset that no follower can reach.
 func TestLogDoesNotEndInAGapWhenTheBatchAfterItIsLost(t *testing.T) {
 	const far = 5 << 30
 	reopen := func(t *testing.T, l *Log, disk *vfs.Mem, sameBoot bool) *Log {

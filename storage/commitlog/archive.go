@@ -13,48 +13,51 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// A tiered log deletes local segments that the archive (the object store) has, and keeps its log
-// start offset. The offsets from Start to LocalStart still belong to the log, but only the archive
-// has their batches. This package never talks to the store: the caller says in Config.Archive how
-// far the archive reaches. Recovery cannot read deleted batches, so three files hold what it needs
-// of them. All three are durable before a segment is deleted:
+// A tiered log deletes local segments that are in the archive (the object store), and keeps its log
+// start offset. The offsets from Start to LocalStart still belong to the log, but their batches are
+// only in the archive. This package never accesses the object store: the caller passes the end of
+// the archive in Config.Archive. Recovery cannot read deleted batches, so three files hold what it
+// needs to know about them. All three are durable before a segment is deleted:
 //
-//   - the gap mark karst.archived-below-N lets the first segment begin at N, above the log start;
-//   - karst.archived-epochs has their leader epochs, with a checksum, as no batch can verify them;
-//   - the producer snapshot at the first segment has their producers and open transactions.
+//   - the gap mark karst.archived-below-N allows the first segment to begin at N, above the log
+//     start offset;
+//   - karst.archived-epochs holds their leader epochs, with a checksum, because no local batch can
+//     verify them;
+//   - the producer snapshot at the first segment holds their producers and open transactions.
 
-// ArchiveConfig is what a log knows about its copy in the object store. The zero Archive means that there
-// is no such copy.
+// ArchiveConfig describes the part of a log that is in the object store. The zero value means that
+// the log has no archive.
 type ArchiveConfig struct {
-	// Exists says that End and LastEpoch are set. Compaction then stops at End, so that the archive
-	// misses no tombstone.
+	// Exists indicates that End and LastEpoch are set. Compaction then stops at End, so that every
+	// tombstone is archived.
 	Exists    bool
 	End       int64 // one past the last archived offset
 	LastEpoch int32 // the leader epoch of the last archived record
 
-	// Tiered replaces retention.bytes and retention.ms by LocalBytes and LocalAge. These limits
-	// delete only segments that the archive has, and do not raise the log start offset.
+	// Tiered replaces retention.bytes and retention.ms with LocalBytes and LocalAge. These limits
+	// delete only archived segments, and do not raise the log start offset.
 	Tiered     bool
 	LocalBytes int64         // local.retention.bytes: -1 for no bound
 	LocalAge   time.Duration // local.retention.ms: negative for no bound
 	// Restoring is set while a restore fills a tiered log. Retention then deletes each segment as
-	// soon as the archive has it, in spite of Config.SuspendCleanup, so the log may be larger than the disk.
+	// soon as it is archived, despite Config.SuspendCleanup, so the log may be larger than the
+	// disk.
 	Restoring bool
 	// Owned reports whether the object store is known to belong to this cluster. Local retention
 	// deletes nothing unless it does. It must not block. Nil means no.
 	Owned func() bool
 
-	// CatalogOutdated says that the archive's catalog is older than the topic's settings; see
+	// CatalogOutdated indicates that the archive's catalog is older than the topic's settings; see
 	// UploadSource.MayResurrectRecords.
 	CatalogOutdated bool
 
-	// Dropped says that the archive no longer serves this log. The next run of retention then
+	// Dropped indicates that the archive no longer serves this log. The next run of retention then
 	// raises the log start offset to LocalStart.
 	Dropped bool
 }
 
-// NotLocalError refuses to read an offset that belongs to the log, but whose batch only the archive
-// has.
+// NotLocalError rejects a read of an offset that belongs to the log, but whose batch is only in the
+// archive.
 type NotLocalError struct{ Offset, LocalStart int64 }
 
 func (e *NotLocalError) Error() string {
@@ -70,9 +73,9 @@ func (s *state) localStart() int64 {
 	return max(base, s.start.Load())
 }
 
-// archivedEnd returns the offset below which local retention may delete segments; 0 for none. The
-// leader epoch at the archive's end must match too: a replica that has diverged has other records
-// at those offsets, and must find that out before it deletes them.
+// archivedEnd returns the offset below which local retention may delete segments, or 0. The leader
+// epoch at the archive's end must match too: a divergent replica has different records at those
+// offsets, and must detect the divergence before it deletes them.
 func (s *state) archivedEnd(a *ArchiveConfig) int64 {
 	if !a.Exists || s.end.Load() < a.End || s.epochs.Load().at(a.End-1) != a.LastEpoch {
 		return 0
@@ -83,9 +86,10 @@ func (s *state) archivedEnd(a *ArchiveConfig) int64 {
 	return a.End
 }
 
-// MayResurrectRecords reports whether a tiered log keeps its segments because the archive may have records
-// that compaction has removed from them: a backup may have uploaded those before the topic was
-// tiered. The leader ends that state with a new catalog. The log must be loaded.
+// MayResurrectRecords reports whether a tiered log must keep its local segments because reads from
+// the archive could bring back records that compaction has removed. A backup may have uploaded
+// those records before the topic was tiered. The leader ends this state by writing a new catalog.
+// The log must be loaded.
 func (l UploadSource) MayResurrectRecords() bool {
 	return l.mayResurrectRecords(&l.config.Load().Archive)
 }
@@ -95,8 +99,9 @@ func (s *state) mayResurrectRecords(a *ArchiveConfig) bool {
 	return a.CatalogOutdated && start >= s.localStart() && s.removals.CompactedBelow() > start
 }
 
-// CheckpointedEpochAt is Log.EpochAt, but reads only the epoch file of a log that is not loaded. That file
-// has no checksum, so confirm an answer with Log.EpochAt before you remove records because of it.
+// CheckpointedEpochAt is like Log.EpochAt, but reads only the leader epoch checkpoint if the log is
+// not loaded. That file has no checksum, so confirm the result with Log.EpochAt before you remove
+// records because of it.
 func CheckpointedEpochAt(l *Log, offset int64) int32 {
 	if l.segments.loaded() || offset >= l.End() {
 		return l.EpochAt(offset)
@@ -106,7 +111,8 @@ func CheckpointedEpochAt(l *Log, offset int64) int32 {
 	return files.EpochAt(starts, offset)
 }
 
-// ArchivedState is the state of a log at the end of its archive: offsets, leader epochs and producers.
+// ArchivedState is the state of a log at the end of its archive: offsets, leader epochs and
+// producers.
 type ArchivedState struct {
 	Start, End int64
 	Epochs     []files.EpochStart
@@ -179,7 +185,7 @@ func (s *state) saveArchivedEpochs(base int64) error {
 }
 
 // archivedEpochs returns the leader epochs of the offsets below the first segment. If
-// karst.archived-epochs is missing or damaged, it falls back on the parameter stored, which is the
+// karst.archived-epochs is missing or corrupt, it falls back on the parameter stored, which is the
 // content of the ordinary epoch file.
 func (r *recovery) archivedEpochs(stored []files.EpochStart) (*epochList, error) {
 	path := r.dir.archivedEpochsPath()
@@ -192,10 +198,10 @@ func (r *recovery) archivedEpochs(stored []files.EpochStart) (*epochList, error)
 	return (&epochList{starts: starts}).truncateEnd(r.segs[0].base), err
 }
 
-// restoreArchivedMark writes karst.archived-below-N again for a tiered log that has come without
-// Karst's own files, as from a copy that took only Kafka's kinds of files. The log would otherwise
-// start at its first segment, and the archive would follow that start and give up the older
-// records.
+// restoreArchivedMark recreates karst.archived-below-N for a tiered log whose Karst-specific files
+// are missing, for example because only Kafka's file types were copied to this disk. Otherwise the
+// log would start at its first segment, and the archive would adopt that start offset and discard
+// the older records.
 func (r *recovery) restoreArchivedMark() error {
 	first := r.segs[0].base
 	if r.offsetsGuaranteed() || !r.o.Config.Archive.Tiered || first <= r.requiredStart() {
@@ -204,9 +210,9 @@ func (r *recovery) restoreArchivedMark() error {
 	return r.gaps.archived.raise(r.dir.fs, r.dir.path, first)
 }
 
-// checkArchivedProducers reports damage if a log has archived offsets but no producer snapshot at
-// its first segment. A transaction that is still open there would be forgotten, and its records
-// would look committed.
+// checkArchivedProducers reports corruption if a log has archived offsets but no producer snapshot
+// at its first segment. A transaction that is still open at that offset would be unknown, and its
+// records would look committed.
 func (c *completenessCheck) checkArchivedProducers() (*files.CorruptError, error) {
 	if len(c.Bases) == 0 || c.lowestStart(c.Bases[0]) >= c.Bases[0] || c.recordedStart() >= c.Bases[0] {
 		return nil, nil

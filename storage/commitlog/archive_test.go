@@ -19,7 +19,8 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// archivedTo is an archive of a log up to end, of which nothing is to stay on the disk.
+// archivedTo describes an archive of the log up to end, with local retention that keeps nothing on
+// the disk.
 func archivedTo(l *Log, end int64) ArchiveConfig {
 	return ArchiveConfig{
 		Exists: true, End: end, LastEpoch: l.EpochAt(end - 1), Tiered: true, LocalBytes: -1,
@@ -46,8 +47,8 @@ func tenSegments(t *testing.T, fs vfs.FS, change ...func(*Options)) *Log {
 	return l
 }
 
-// A replica deletes a local segment only below the pointer's end, if it has that epoch and end and
-// the store is its cluster's.
+// A replica deletes a local segment only if the segment lies below the archive's end, the replica
+// has the archive's last epoch and end offset, and the object store belongs to its cluster.
 func TestLocalRetentionDeletesOnlyArchivedSegments(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*ArchiveConfig, *Config)
@@ -67,7 +68,7 @@ func TestLocalRetentionDeletesOnlyArchivedSegments(t *testing.T) {
 	} {
 		l := tenSegments(t, fixture.NewDisk(1))
 		a, config := archivedTo(l, 12), l.Config()
-		config.RetentionAge, config.RetentionBytes = 1, 1 // they are the uploader's business
+		config.RetentionAge, config.RetentionBytes = 1, 1 // the uploader enforces these
 		c.change(&a, &config)
 		l.SetConfig(config)
 		if err := retainWith(l, a); err != nil || l.Start() != 0 || l.LocalStart() != c.local || l.CleanupBlocker() != nil {
@@ -92,7 +93,8 @@ func TestUploadFromFullDiskTriggersRetention(t *testing.T) {
 	}
 }
 
-// Neither ordinary retention nor an old image raises the start past archived records.
+// Neither ordinary retention nor outdated metadata raises the log start offset past archived
+// records.
 func TestOnlyDroppingTheArchiveRaisesLogStart(t *testing.T) {
 	l := tenSegments(t, fixture.NewDisk(1))
 	if err := retainWith(l, archivedTo(l, 12)); err != nil {
@@ -109,7 +111,7 @@ func TestOnlyDroppingTheArchiveRaisesLogStart(t *testing.T) {
 	}
 }
 
-// None of the checkpoints is there, and either file with the epochs may be lost.
+// All checkpoints are missing, and either of the two epoch files may be missing too.
 func TestArchivedOffsetsSurviveLossOfCheckpoints(t *testing.T) {
 	for _, lost := range []string{"", files.EpochFile, files.ArchivedEpochsFile} {
 		for _, end := range []int64{12, 20} {
@@ -217,7 +219,7 @@ func TestCompactionStopsAtArchiveEndAndCanBePaused(t *testing.T) {
 	}
 }
 
-// archivedState is what a catalog says of a log that has these batches.
+// archivedState returns the state that an archive's catalog has for a log with these batches.
 func archivedState(start int64, batches []batch.Batch) ArchivedState {
 	epochs, ps := &epochList{last: -1}, producer.NewState(100)
 	for _, b := range batches {
@@ -330,7 +332,8 @@ func TestCrashAtEveryOperationOfLocalRetention(t *testing.T) {
 	})
 }
 
-// The log is either that of the archive, with all its state, or a prefix of what it was.
+// After the crash, the log either continues the archive, with all its state, or is a prefix of the
+// old log.
 func TestCrashAtEveryOperationOfARestartAfterTheArchive(t *testing.T) {
 	ahead := &history{seqs: map[int64]int32{}}
 	leader := openTest(t, fixture.NewDisk(1))

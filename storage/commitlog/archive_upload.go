@@ -9,13 +9,14 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// UploadSource is the view of a log through which the archive's uploader reads it. All offsets passed to
-// its methods must lie in the log's local segments.
+// UploadSource is the view of a log through which the archive's uploader reads it. All offsets
+// passed to its methods must lie in the log's local segments.
 //
-// The uploader cannot use Log.Read, which verifies nothing. The archive may become the only copy of
-// the records, so damage on a disk must never reach it. Verify therefore checks checksums and
-// offsets before it returns a Slice, which the uploader then streams from the file. The other
-// methods give what the archive stores beside the batches: times, leader epochs and producer state.
+// The uploader cannot use Log.Read, which does not verify every batch. The archive may become the
+// only copy of the records, so corruption on a disk must never reach it. ReadVerified therefore
+// checks checksums and offsets before it returns a Slice, which the uploader then streams from the
+// file. The other methods return what the archive stores with the batches: timestamps, leader
+// epochs and producer state.
 type UploadSource struct{ *Log }
 
 // SegmentSpan is a range of offsets in one segment.
@@ -89,11 +90,12 @@ func (l UploadSource) Spans(from, before int64) (spans []SegmentSpan, err error)
 	return spans, err
 }
 
-// ReadVerified verifies consecutive batches of one segment, passes each to visit, and returns them as a
-// Slice. It begins with the batch that holds o.From, and stops at o.Before or once it has
+// ReadVerified verifies consecutive batches of one segment, passes each to visit, and returns them
+// as a Slice. It begins with the batch that holds o.From, and stops at o.Before or once it has
 // o.MaxBytes. The Slice is empty only if no batch is left. The caller releases it.
 //
-// A wrong checksum or an unexplained gap marks the log as damaged, and is a *files.CorruptError.
+// A wrong checksum or an unexplained gap marks the log as corrupt, and is returned as a
+// *files.CorruptError.
 func (l UploadSource) ReadVerified(o ReadOptions, visit func(batch.Batch) error) (s Slice, err error) {
 	err = l.readWithRetry(func(segs []*segment) error {
 		if o.From < segs[0].base {

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// batchOfSize is a batch of about that many bytes in records of 100 bytes.
+// batchOfSize returns a batch of about that many bytes, in records of 100 bytes.
 func batchOfSize(bytes int) batch.Batch {
 	return fixture.Spec{N: max(1, bytes/108), Size: min(100, bytes-61)}.Build()
 }
@@ -51,7 +51,8 @@ func setSequence(p batch.Batch, i int) {
 	p[53], p[54], p[55], p[56] = byte(seq>>24), byte(seq>>16), byte(seq>>8), byte(seq)
 }
 
-// BenchmarkRead follows the log's end, walks it from the start in pieces that cut batches, and reads at random.
+// BenchmarkRead reads at the log end, sequentially from the start in chunks that split batches, and
+// at random offsets.
 func BenchmarkRead(b *testing.B) {
 	l := onDisk(b, with(func(c *Config) { *c = DefaultConfig(); c.SegmentBytes = 64 << 20 }))
 	p := batchOfSize(16 << 10)
@@ -119,8 +120,8 @@ func BenchmarkSliceToSocket(b *testing.B) {
 	}
 }
 
-// One pass of compaction over 64 MiB of records of 100 bytes, of which each key was written 15
-// times or once. The figure is of the log's bytes.
+// BenchmarkCompaction runs one compaction pass over 64 MiB of 100-byte records, in which each key
+// was written 15 times or once. The throughput refers to the size of the log.
 func BenchmarkCompaction(b *testing.B) {
 	const records = 600_000
 	for _, codec := range []batch.Codec{batch.None, batch.LZ4, batch.Zstd} {

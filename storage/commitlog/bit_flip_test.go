@@ -48,8 +48,9 @@ func flipLog(t testing.TB, mem *vfs.Mem) (want []batch.Batch, epochs []files.Epo
 	return want, epochs, aborted, mustClose(t, l)
 }
 
-// Every bit of every file is flipped, one at a time. In a file beside the log it is noticed or harmless: all is there and
-// right. In the log itself it is never served as data, and nothing behind it is cut off silently.
+// Every bit of every file is flipped, one at a time. In an auxiliary file the flip is detected or
+// harmless, so the log is complete and correct. In a .log file it is never served as data, and no
+// later record is truncated silently.
 func TestEveryFlippedBit(t *testing.T) {
 	testkit.Slow(t)
 	for _, clean := range []bool{true, false} {
@@ -172,8 +173,8 @@ func flipInLog(t *testing.T) {
 	}
 }
 
-// checkFlipped opens a log with a flipped bit without a recovery point: damage is an error, unless it is in the last
-// batch, which may then be missing.
+// checkFlipped opens a log with a flipped bit and without a recovery point. The corruption must be
+// an error, unless it is in the last batch, which may then be missing.
 func checkFlipped(t *testing.T, mem *vfs.Mem, where string, want []batch.Batch) {
 	t.Helper()
 	l, err := tryOpen(mem)

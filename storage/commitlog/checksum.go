@@ -10,13 +10,13 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// RangeChecksum is a checksum of a range of batches, for comparing replicas. It covers the batch headers, which contain the
-// checksums of the records.
+// RangeChecksum is a checksum of a range of batches, for comparing replicas. It covers the batch
+// headers, which contain the checksums of the records.
 type RangeChecksum struct {
 	From, To int64 // the range of offsets; To is exclusive
 	CRC      uint32
-	// Comparable says that the range has no gap and no rewritten batch. Otherwise replicas may differ, because each compacts on its
-	// own.
+	// Comparable indicates that the range has no gap and no rewritten batch. Otherwise replicas may
+	// differ, because each compacts independently.
 	Comparable bool
 }
 
@@ -41,7 +41,7 @@ func RewrittenByCompaction(h batch.Batch) bool {
 	return horizon || h.RecordCount() != h.LastOffsetDelta()+1
 }
 
-// FirstBatchHeader returns the header of the first batch on the disk that has offsets in [from, to), or
+// FirstBatchHeader returns the header of the first local batch that has offsets in [from, to), or
 // nil.
 func FirstBatchHeader(l *Log, from, to int64) (h batch.Batch, err error) {
 	for err = l.Load(); err == nil; err = l.health.check() {
@@ -62,7 +62,8 @@ func FirstBatchHeader(l *Log, from, to int64) (h batch.Batch, err error) {
 
 // Checksum returns the checksum of the batches in [from, to). It reads only headers.
 //
-// Errors: *OffsetRangeError if the log lacks part of the range, those of Read, and the error of ctx.
+// Errors: *OffsetRangeError if part of the range is outside the log, those of Read, and the error
+// of ctx.
 func (l *Log) Checksum(ctx context.Context, from, to int64) (RangeChecksum, error) {
 	if err := l.Load(); err != nil {
 		return RangeChecksum{}, err

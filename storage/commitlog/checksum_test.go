@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// Ranges are compared by their sums wherever segments begin and end: a copy has the same, one bit of a checksum that is
-// another makes another, and what compaction went over counts as nothing to compare.
+// Range checksums do not depend on segment boundaries. A replica has the same checksum, one
+// different bit in a batch's CRC changes it, and a compacted range is not comparable.
 func TestRangeChecksumsCompareReplicas(t *testing.T) {
 	fill := func(l *Log, n int, odd int) {
 		for i := range n {
@@ -56,7 +56,7 @@ func TestRangeChecksumsCompareReplicas(t *testing.T) {
 	}
 }
 
-// A sum over what compaction has thinned out says that it is not whole.
+// The checksum of a range from which compaction has removed records is not comparable.
 func TestChecksumOfCompactedRangeIsNotComparable(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.Compact, c.Delete, c.MinDirtyRatio = true, false, 0 }))
 	for range 30 {

@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Close syncs the log and writes the producer snapshot, indexes and epochs, so that the next Open need not read it. Ends
-// is valid only after a successful Close. All later calls are refused.
+// Close syncs the log and writes the producer snapshot, indexes and epochs, so that the next Open
+// need not scan it. ShutdownState is valid only after a successful Close. All later calls fail.
 func (l *Log) Close() error {
 	if l.closed.Swap(true) {
 		return nil
@@ -23,11 +23,11 @@ func (l *Log) Close() error {
 		l.releaseFiles()
 		return err
 	}
-	l.writer.mu.Lock() // waits for an append that is in flight; later ones are refused
+	l.writer.mu.Lock() // waits for an append that is in flight; later ones are rejected
 	l.health.rejectAllCalls(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
 	l.writer.saveWriteTimeLocked()
-	// Apache Kafka, which may open the log next, forgets no producers by itself, so those of a copy
-	// that has ended stay out of the snapshot.
+	// Apache Kafka, which may open the log next, does not drop producers at a jump of the leader
+	// epoch. So leave the producers of a finished ingest out of the snapshot.
 	if c := l.config.Load(); c.KeepProducersBelow == 0 && !c.SuspendCleanup {
 		l.writer.dropIngestedProducersLocked(l.writer.epochFence.Load() - 1)
 	}
@@ -69,9 +69,9 @@ func (sy *syncer) closeFiles() error {
 		return err
 	}
 	// The snapshot and the last index entries are not synced, so that ten thousand logs close in
-	// seconds. If a power cut loses them, the next Open detects that and rebuilds them. But if all
-	// records are only in the object store, the existing snapshot cannot be rebuilt from the log, so
-	// it is not overwritten.
+	// seconds. If a power loss discards them, the next Open detects that and rebuilds them. But if
+	// all records are only in the object store, the existing snapshot cannot be rebuilt from the
+	// log, so it is not overwritten.
 	onlyArchived := active.base > 0 && active.base <= sy.gaps.archived.get() && active.base == sy.end.Load()
 	if end := sy.end.Load(); sy.writer.mu.snapshotAt != end && !onlyArchived {
 		return sy.writer.writeSnapshotLocked(end)

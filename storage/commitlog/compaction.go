@@ -13,14 +13,14 @@ import (
 //
 // A pass (Run) reads the segments that are not compacted yet into a map from each key to its last
 // offset. Then it rewrites the log from its beginning, one group of segments at a time, and swaps
-// each result in (compaction_swap.go). It never changes a file in place, so appends and reads go on
-// meanwhile. Offsets never change.
+// each result in (compaction_swap.go). It never changes a file in place, so appends and reads
+// continue during the pass. Offsets never change.
 //
 // A pass touches only closed segments that are synced and lie below the last stable offset, so
 // every transaction in them is decided. A tombstone, or a marker whose transaction has no batches
-// left, is not removed at once, because a reader may have seen the earlier records. The first pass
-// stamps a delete horizon into its batch, and a pass after that time removes it. Some batches stay
-// as bare headers; see needsHeader.
+// left, is not removed immediately, because a consumer may have read the earlier records. The first
+// pass sets a delete horizon in its batch, and a pass after that time removes it. Some batches
+// remain as headers without records; see needsHeader.
 type Compactor struct {
 	*state
 	writer *writer
@@ -57,21 +57,21 @@ func (cp *Compactor) Pause() (resume func(), ok bool) {
 	return func() { cp.pauses.Add(-1) }, true
 }
 
-// AllowBelow lets a log with Config.Ingesting compact the records below an offset. That holds until the
-// log is closed, or truncated below the offset.
+// AllowBelow lets a log with Config.Ingesting compact the records below an offset. The permission
+// lasts until the log is closed, or truncated below that offset.
 func (cp *Compactor) AllowBelow(below int64) { cp.allowedBelow.Store(min(below, cp.end.Load())) }
 
-// AllowedBelow returns the offset of Release, or 0.
+// AllowedBelow returns the offset that was set with AllowBelow, or 0.
 func (cp *Compactor) AllowedBelow() int64 { return cp.allowedBelow.Load() }
 
-// CompactedUpTo returns how far compaction has reached, including a pass that still runs or was interrupted.
-// Below that offset the log may lack tombstones, and records that later records have replaced. The
-// log must be loaded.
+// CompactedUpTo returns the offset that compaction has reached, including a pass that is still
+// running or was interrupted. Below that offset, tombstones and superseded records may be missing
+// from the log. The log must be loaded.
 func (cp *Compactor) CompactedUpTo() int64 {
 	return min(cp.end.Load(), max(cp.gaps.compactionReach.get(), cp.cleaned.Load(), cp.removals.below.Load()))
 }
 
-// CompactStats says what one compaction of a log did.
+// CompactStats describes the result of one compaction pass.
 type CompactStats struct {
 	From, To      int64 // the newly compacted offsets; the next compaction starts at To
 	Read, Written int64 // bytes, including the scan for keys
@@ -92,8 +92,8 @@ type CompactOptions struct {
 
 // Urgency returns the log's need for compaction and its dirty ratio. The need is 0 if no pass is
 // due, 2 if records are older than max.compaction.lag.ms, and otherwise the dirty ratio. Urgency
-// first rolls an active segment that holds such old records (KIP-354), or that a hurried disk needs
-// compacted.
+// first rolls the active segment if it holds such old records (KIP-354), or if it must be compacted
+// because the disk is running out of space.
 func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
 	if cp.corruption.Load() != nil || !cp.segments.loaded() && cp.segments.bytes.Load() == 0 {
 		return 0, 0, nil
@@ -137,9 +137,9 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 		return CompactStats{}, err
 	}
 	// The markers that ended the transactions in these segments may lie in later, unsynced
-	// segments. If a power cut lost a marker after its records were removed, this log would no
-	// longer show that the transaction needs a marker. The sync also moves the recovery point past
-	// the records that only the journal has made durable.
+	// segments. If a power loss discarded a marker after its records were removed, this log would
+	// no longer show that the transaction needs a marker. The sync also advances the recovery point
+	// past the records that are durable only in the journal.
 	if err := cp.log.Sync(); err != nil {
 		return CompactStats{}, err
 	}
@@ -172,7 +172,8 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 	return p.stats, nil
 }
 
-// ErrSegmentReplaced says that a truncation or deletion removed the segments that a compaction or move was working on.
+// ErrSegmentReplaced indicates that a truncation or deletion removed the segments that a compaction
+// or move was working on.
 var ErrSegmentReplaced = errors.New("operation interrupted: the log was truncated or deleted concurrently")
 
 // cleanableRange is the range of a log that may be compacted.

@@ -13,8 +13,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// emptyMarkers leaves an emptied marker for each reason of compactionPass.needed, at the offsets 2,
-// 4 and 9. The log ends with the last. Only the records at 3, 5 and 7 stay.
+// emptyMarkers leaves an emptied marker for each reason in compactionPass.needsHeader, at the
+// offsets 2, 4 and 9. The log ends with the last. Only the records at 3, 5 and 7 remain.
 func emptyMarkers(t *testing.T, disk vfs.FS, commit bool) *Log {
 	t.Helper()
 	l := openTest(t, disk, with(compacting))
@@ -29,7 +29,7 @@ func emptyMarkers(t *testing.T, disk vfs.FS, commit bool) *Log {
 	}
 	add(inTxn(8, 0, kv("k", "replaced")), inEpoch(0))
 	add(inTxn(7, 0, kv("k", "replaced")), inEpoch(0))
-	add(fixture.EndTxn(8, 1, commit, 1), markerIn(0)) // all that its producer has in that epoch
+	add(fixture.EndTxn(8, 1, commit, 1), markerIn(0)) // the producer's only batch in that epoch
 	add(fixture.KVBatch{Records: []fixture.KV{kv("first", "0")}}.Build(), inEpoch(0))
 	add(fixture.EndTxn(7, 0, commit, 1), markerIn(1)) // the first of a leader epoch
 	add(inTxn(7, 1, kv("later", "1")), inEpoch(1))

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// compacting has small segments that are compacted as soon as there is anything to do.
+// compacting configures small segments that are compacted at any dirty ratio.
 func compacting(c *Config) {
 	c.Delete, c.Compact, c.MinDirtyRatio, c.DeleteRetention = false, true, 0, time.Hour
 }
@@ -41,7 +41,8 @@ func endTxnOf(t testing.TB, l *Log, pid int64, commit bool) {
 	}
 }
 
-// makeCleanable makes all that was written cleanable: closed, replicated, on disk.
+// makeCleanable makes all written records cleanable: it rolls the segment, and commits and syncs
+// the records.
 func makeCleanable(l *Log) error {
 	if err := l.Load(); err != nil {
 		return err

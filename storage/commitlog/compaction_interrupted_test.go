@@ -30,7 +30,7 @@ func hasOffsetZero(t *testing.T, l *Log) bool {
 	return first.BaseOffset() == 0 && first.RecordCount() > 0
 }
 
-// A follower copies its log again only if it must truncate below CompactedBelow.
+// A follower rebuilds its log only if it must truncate below TombstoneRemovals.CompactedBelow.
 func TestInterruptedCompactionPersistsCompactedOffset(t *testing.T) {
 	for n, done := 1, false; !done; n++ {
 		disk := fixture.NewDisk(uint64(n))

@@ -65,8 +65,8 @@ func (m *keyMap) putHash(h [2]uint64, offset int64) bool {
 // last is the largest offset at which the key was written, -1 when it is not in the map.
 func (m *keyMap) last(h [2]uint64) int64 { return m.find(h).next - 1 }
 
-// prefetch brings the slots of the records' keys into the processor's cache. Nearly every lookup
-// misses the cache, and in a loop this short the processor waits for many misses at once.
+// prefetch loads the slots of the records' keys into the CPU cache. Nearly every lookup is a cache
+// miss, and in a loop this short the CPU overlaps many misses.
 func (m *keyMap) prefetch(records []recordKey) {
 	for i := range records {
 		m.prefetched += m.slots[m.home(records[i].hash)].next
@@ -111,7 +111,7 @@ func (m *keyMap) intoOffsets() lastOffsets {
 	return used
 }
 
-// anyIn reports whether the list has an offset in [from, to). It forgets the offsets below from.
+// anyIn reports whether the list has an offset in [from, to). It removes the offsets below from.
 func (l *lastOffsets) anyIn(from, to int64) bool {
 	for len(*l) > 0 && (*l)[0].next <= from {
 		*l = (*l)[1:]
@@ -119,7 +119,7 @@ func (l *lastOffsets) anyIn(from, to int64) bool {
 	return len(*l) > 0 && (*l)[0].next <= to
 }
 
-// recordKey is what compaction needs to know of a record.
+// recordKey holds the properties of a record that compaction needs.
 type recordKey struct {
 	hash      [2]uint64
 	offset    int64

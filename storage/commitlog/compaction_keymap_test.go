@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// Few keys are judged by offset and many by hash. A small map makes passes end inside batches.
+// With few keys, compaction filters records by offset; with many, by key hash. A small key map
+// makes passes end inside batches.
 func TestCompactionLeavesExactlyTheLastRecords(t *testing.T) {
 	const ahead = len(keyReader{}.ahead)
 	for _, keys := range []int{3, 70, 2000} {
@@ -58,7 +59,8 @@ func cleanToEnd(t *testing.T, l *Log, maxBytes int64) {
 	}
 }
 
-// Such records get in while only headers are validated, before the topic becomes a compacted one.
+// Such records can be appended while only batch headers are validated, before the topic is changed
+// to be compacted.
 func TestCompactionKeepsRecordsWithInvalidOffsets(t *testing.T) {
 	const recordBytes, posDelta = 9, 3
 	for _, deltas := range [][]byte{{1, 0}, {4, 5}} {
@@ -67,7 +69,7 @@ func TestCompactionKeepsRecordsWithInvalidOffsets(t *testing.T) {
 		for i, delta := range deltas {
 			b.Payload()[i*recordBytes+posDelta] = delta << 1
 		}
-		b.SetBaseSequence(b.BaseSequence()) // renews the checksum
+		b.SetBaseSequence(b.BaseSequence()) // recomputes the checksum
 		if _, err := l.Append(b, inEpoch(0)); err != nil {
 			t.Fatal(err)
 		}

@@ -22,7 +22,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// kvModel is a compacted log as what was written to it: what a reader may and must see follows from that.
+// kvModel models a compacted log by the records that were written to it. They determine what a
+// reader may and must see.
 type kvModel struct {
 	mu      sync.Mutex
 	records []logtest.Record // committed ones, by offset; appended only
@@ -40,8 +41,9 @@ func newKVModel() *kvModel {
 	return &kvModel{pending: map[int64][]logtest.Record{}, seqs: map[int64]int32{}, windows: map[int64]seq{}}
 }
 
-// check holds what a consumer read, from the first offset up to a time when all of m.records[:n] was committed, against
-// the model: only committed records as they were written, in order, and of each key the final state.
+// check compares the model with what a consumer has read, from the first offset up to a time when
+// all of m.records[:n] was committed. The consumer must see only committed records, unchanged and
+// in order, and the final state of each key.
 func (m *kvModel) check(got []logtest.Record, n int, tombstonesStay bool) error {
 	m.mu.Lock()
 	all := slices.Clone(m.records)
@@ -91,8 +93,8 @@ func (m *kvModel) commit(rs []logtest.Record) {
 	slices.SortFunc(m.records, func(a, b logtest.Record) int { return int(a.Offset - b.Offset) })
 }
 
-// step does one random thing to the log, and to the model what it does to that. An error leaves the model as of before,
-// save that what was being written is in doubt.
+// step applies one random operation to the log and to the model. After an error the model is
+// unchanged, except that the outcome of the failed write is uncertain.
 func (m *kvModel) step(l *Log, r *rand.Rand) error {
 	switch r.IntN(12) {
 	case 0:
@@ -157,7 +159,8 @@ func (m *kvModel) endAll(l *Log) error {
 	return makeCleanable(l)
 }
 
-// checkLog reads the log and holds it against the model; everything must be decided and replicated.
+// checkLog reads the log and compares it with the model. All transactions must be decided and all
+// records replicated.
 func (m *kvModel) checkLog(l *Log, tombstonesStay bool) error {
 	got, err := logtest.Consume(l, l.Start())
 	if err != nil {
@@ -166,7 +169,8 @@ func (m *kvModel) checkLog(l *Log, tombstonesStay bool) error {
 	return m.check(got, m.committed(), tombstonesStay)
 }
 
-// checkProducers: the last batch of each is known as a duplicate, and the next one is taken.
+// checkProducers checks that a retry of each producer's last batch is detected as a duplicate, and
+// that its next batch is accepted.
 func (m *kvModel) checkProducers(l *Log) error {
 	for pid, w := range m.windows {
 		recent := l.writer.mu.producers.RecentBatches(pid)
@@ -181,9 +185,9 @@ func (m *kvModel) checkProducers(l *Log) error {
 	return nil
 }
 
-// A reader from offset 0 sees, for each key, the final state, and never an older value after a newer one: with random
-// keys, tombstones, transactions and codecs, passes of compaction that run beside appends and readers, memory for few
-// keys, and restarts that lost all snapshots.
+// A reader from offset 0 sees the final state of each key, and never an older value after a newer
+// one. The test uses random keys, tombstones, transactions and codecs, compaction passes that run
+// concurrently with appends and readers, a small key map, and restarts that lose all snapshots.
 func TestCompactionShowsTheFinalState(t *testing.T) {
 	testkit.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
@@ -204,7 +208,7 @@ func TestCompactionShowsTheFinalState(t *testing.T) {
 			for range rapid.IntRange(1, 4).Draw(t, "rounds") {
 				stop := readConcurrently(m, l, tombstonesStay)
 				cleaned := make(chan error, 1)
-				go func() { // beside the appends below
+				go func() { // concurrently with the appends below
 					_, err := l.compactor.Run(t.Context(), CompactOptions{Now: now, MaxBytes: 64 * keySlotBytes})
 					cleaned <- err
 				}()
@@ -246,7 +250,8 @@ func TestCompactionShowsTheFinalState(t *testing.T) {
 	})
 }
 
-// readConcurrently reads the log over and over in another goroutine; the result stops it and says what was wrong.
+// readConcurrently reads the log repeatedly in another goroutine. The returned function stops it
+// and returns the first violation.
 func readConcurrently(m *kvModel, l *Log, tombstonesStay bool) (stop func() error) {
 	var ended atomic.Bool
 	done := make(chan error, 1)
@@ -261,7 +266,7 @@ func readConcurrently(m *kvModel, l *Log, tombstonesStay bool) (stop func() erro
 			m.mu.Unlock()
 			got, err := logtest.Consume(l, l.Start())
 			for err == nil && !ended.Load() && m.isBehind(got) {
-				time.Sleep(10 * time.Microsecond) // the writer has not told the model yet
+				time.Sleep(10 * time.Microsecond) // the writer has not updated the model yet
 			}
 			if err == nil {
 				err = m.check(got, n, tombstonesStay)
@@ -279,7 +284,7 @@ func readConcurrently(m *kvModel, l *Log, tombstonesStay bool) (stop func() erro
 	}
 }
 
-// isBehind tells that the model does not know yet of something that was read.
+// isBehind reports whether a record was read that is not in the model yet.
 func (m *kvModel) isBehind(got []logtest.Record) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -299,7 +304,7 @@ func removeAll(disk vfs.FS, suffix string) {
 	}
 }
 
-// verifyOffline: kctl storage verify finds nothing wrong.
+// verifyOffline checks that kctl storage verify finds no problem.
 func verifyOffline(disk vfs.FS) error {
 	_, problems, err := DeepVerify(disk, fixture.Dir)
 	for file, reason := range problems {
@@ -310,8 +315,8 @@ func verifyOffline(disk vfs.FS) error {
 	return err
 }
 
-// The process ends, or the power goes, at every operation that changes the disk during passes of compaction, and again
-// during the recovery from that: what is read afterwards is right, and the next pass ends well.
+// The process is killed, or power is lost, at every disk operation of a compaction pass, and again
+// during the recovery. Reads must be correct afterwards, and the next pass must succeed.
 func TestCrashAtEveryOperationOfACompaction(t *testing.T) {
 	testkit.Slow(t)
 	for _, power := range []bool{false, true} {
@@ -374,7 +379,7 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 		}
 	}
 	write(l)
-	if err := pass(l); err != nil { // so that there are horizons
+	if err := pass(l); err != nil { // sets the delete horizons
 		t.Fatal(err)
 	}
 	now = now.Add(2 * time.Hour)
@@ -424,7 +429,7 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 	return done
 }
 
-// checkNoLeftovers: no file of an unfinished change stays behind.
+// checkNoLeftovers checks that no temporary file of an unfinished operation remains.
 func checkNoLeftovers(disk vfs.FS) error {
 	es, err := disk.ReadDir(fixture.Dir)
 	for _, e := range es {

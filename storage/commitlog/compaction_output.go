@@ -30,7 +30,7 @@ type outputWriter struct {
 type outputSegment struct {
 	segment   *segment
 	file      vfs.File // open until the output is in place
-	scheduled vfs.File // the same file, for writes that take turns
+	scheduled vfs.File // the same file, with writes passing through the I/O scheduler
 	x         *memIndex
 	size      int64 // bytes so far, including those in buf
 	next      int64 // offset after the last batch

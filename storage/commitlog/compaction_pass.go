@@ -27,21 +27,23 @@ type compactionPass struct {
 	lastOf      map[int64]producer.LastBatch // each producer's last batch, by producer id
 	markers     map[int64]int64              // by producer id: offset of its last marker in [c.dirty, upper)
 	horizon     int64                        // ms: delete horizon for tombstones that have none yet
-	expiredUpTo int64                        // ms: the delete horizons up to this one have passed
+	expiredUpTo int64                        // ms: delete horizons up to this time have expired
 	epoch       int32                        // leader epoch of the previously read batch
 	stats       CompactStats
 	records     keyReader
-	// noSpace says that a group was passed over for lack of space. It may hold records that later
-	// tombstones delete, so from then on no tombstone is removed or begins to expire.
+	// noSpace is set once a group was skipped because the disk is too full. That group may hold
+	// records that later tombstones delete, so for the rest of the pass no tombstone is removed or
+	// gets a delete horizon.
 	noSpace error
 
 	// In the dirty range, a record is the last of its key exactly if its offset is in the key map.
-	// So from there on, latest may take the place of keys, which becomes nil. Then no key is hashed
-	// again, and a batch of which nothing stays is not decompressed again.
-	byOffset bool // the pass will do so
+	// So once the pass reaches that range, it can replace the field keys, which becomes nil, with
+	// the sorted offsets in latest. No key is then hashed a second time, and a batch without
+	// surviving records is not decompressed a second time.
+	byOffset bool // the pass will use latest
 	latest   lastOffsets
 
-	// These two fields are set anew for each group of segments.
+	// These two fields are reset for each group of segments.
 	keepFrom     int64 // tombstones and markers from this offset on stay, even if they have expired
 	removedBelow int64 // one past the offset of the last tombstone or marker that was dropped; 0 for none
 }
@@ -118,7 +120,8 @@ func (p *compactionPass) collectKeys() error {
 	return nil
 }
 
-// recordsPerSortedKey is how often the average key must occur for sorting the key map to pay.
+// recordsPerSortedKey is how many records the average key must have before sorting the key map is
+// worthwhile.
 const recordsPerSortedKey = 2
 
 var errMapFull = errors.New("compaction's key map is full")
@@ -128,7 +131,8 @@ var errMapFull = errors.New("compaction's key map is full")
 func (p *compactionPass) addKeys(b batch.Batch) error {
 	next, end := b.BaseOffset(), b.NextOffset()
 	return p.records.read(b, p.keys, func(_ int, rec *recordKey) error {
-		// If only the header was validated, an offset need not identify a record.
+		// If only the batch header was validated on append, record offsets may be wrong, and cannot
+		// identify a record.
 		if rec.offset < next || rec.offset >= end {
 			p.byOffset = false
 		}
@@ -142,7 +146,7 @@ func (p *compactionPass) addKeys(b batch.Batch) error {
 }
 
 // visitBatches verifies the checksums of a segment's batches and visits them, beginning with the
-// batch that holds offset from. A batch that cannot be decompressed counts as damage too.
+// batch that holds offset from. A batch that cannot be decompressed also counts as corruption.
 func (p *compactionPass) visitBatches(s *segment, from int64, visit func(batch.Batch) error) error {
 	f, err := s.file.acquire()
 	if err != nil {
@@ -271,7 +275,7 @@ func (s *segment) indexSize() int {
 	return size
 }
 
-// compactGroup rewrites a group of segments, if that is worth it and the disk has the room.
+// compactGroup rewrites a group of segments, if that is worthwhile and the disk has enough space.
 func (p *compactionPass) compactGroup(g []*segment) error {
 	p.keepFrom, p.removedBelow = p.cp.removals.keptFrom(), 0
 	if p.noSpace != nil {
@@ -353,8 +357,9 @@ func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntr
 }
 
 // isProducersLastMarker reports whether a marker may be the last one of a known producer and
-// carries the id of the coordinator's decision. Such a marker stays: when the producer state is
-// rebuilt from the log, it tells which transaction is open after it (producer.TxnGuard.LastDecision).
+// carries the id of the coordinator's decision. Such a marker is kept: when the producer state is
+// rebuilt from the log, it identifies the transaction that is open after it
+// (producer.TxnGuard.LastDecision).
 func (p *compactionPass) isProducersLastMarker(b batch.Batch) bool {
 	_, known := p.lastOf[b.ProducerID()]
 	return known && b.BaseOffset() >= p.markers[b.ProducerID()] && batch.MarkerDecision(b) != 0
@@ -371,13 +376,13 @@ func headerOnlyIf(needed bool, b batch.Batch) batch.Batch {
 	return batch.WithoutRecords(b)
 }
 
-// needsHeader reports whether a batch's header must stay even if all its records are removed. That
-// is so for:
+// needsHeader reports whether a batch's header must be kept even if all its records are removed.
+// That applies to:
 //
 //   - the last batch of a producer, which holds its sequence and epoch;
-//   - the last batch of the pass, whose offset would otherwise be forgotten;
-//   - a filler, by which a mirror tells a hole from a gap that compaction has made;
-//   - the first batch of a leader epoch. A replica that copies this log learns from it where the
+//   - the last batch of the pass, whose offset would otherwise be lost;
+//   - a filler, by which a mirror distinguishes a hole from a gap that compaction has left;
+//   - the first batch of a leader epoch. A replica that fetches this log learns from it where the
 //     previous epoch ended, and would otherwise accept a follower's uncommitted records of that
 //     epoch.
 func (p *compactionPass) needsHeader(b batch.Batch) bool {

@@ -11,12 +11,14 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// minEarlyBytes is the least that is worth an early pass while a log still takes writes.
+// minEarlyBytes is the least amount of new data that justifies an early pass while a log still
+// accepts writes.
 const minEarlyBytes = 32 << 10
 
-// dueEarly reports whether a hurried disk has the log compacted whatever its dirty ratio.
-// A pass reads the whole log, so the new records must be some share of it. But once producers are
-// refused no more will come, and a few tombstones can free much.
+// dueEarly reports whether the log should be compacted regardless of its dirty ratio, because the
+// disk is running out of space. A pass reads the whole log, so the new records must make up a
+// minimum share of it. But once the disk rejects producers no more records will arrive, and a few
+// tombstones can free a lot of space.
 func (cp *Compactor) dueEarly(cleanBytes, newBytes int64) bool {
 	space := cp.dir().space
 	if space.Full() && !cp.config.Load().Internal {
@@ -25,9 +27,9 @@ func (cp *Compactor) dueEarly(cleanBytes, newBytes int64) bool {
 	return space.RunningOut() && newBytes >= max(minEarlyBytes, cleanBytes/16)
 }
 
-// rollEarly closes the active segment if an early pass should include it, and returns the cleanable
-// range afterwards. It does not while a closed segment is held back, so that tiny ones do not pile
-// up behind it.
+// rollEarly rolls the active segment if an early pass should include it, and returns the resulting
+// cleanable range. It does not roll while some closed segment is not cleanable yet, because tiny
+// segments would accumulate after that one.
 func (cp *Compactor) rollEarly(now time.Time) (cleanableRange, error) {
 	c, err := cp.cleanable(now)
 	if err != nil || c.n+1 < len(c.segs) || !cp.dueEarly(c.cleanBytes, c.segs[c.n].size.Load()) {
@@ -46,17 +48,17 @@ func (cp *Compactor) rollEarly(now time.Time) (cleanableRange, error) {
 
 var errWorthRewriting = errors.New("the segments change, and their output fits")
 
-// dryRunGroup reads a group of segments, without writing, until it knows whether to rewrite them and
-// how many bytes that may take. It passes over a group in which nothing changes, and one whose
-// output does not fit on the disk: the later groups may free the room for it.
+// dryRunGroup reads a group of segments, without writing, until it knows whether to rewrite them
+// and how many bytes the output may need. It skips a group in which nothing changes, and one whose
+// output does not fit on the disk; compacting the later groups may free enough space for it.
 func (p *compactionPass) dryRunGroup(g []*segment) (rewrite bool, bytes int64, err error) {
 	size, room := totalSize(g), p.cp.dir().compactionSpace()
-	if len(g) > 1 && size <= room && (len(g) > 3 || !p.cp.dir().space.NearlyFull()) { // merging small segments pays too
+	if len(g) > 1 && size <= room && (len(g) > 3 || !p.cp.dir().space.NearlyFull()) { // merging small segments is worthwhile too
 		return true, size, nil
 	}
 	trial, changed := *p, false
 	trial.txns = p.txns.clone()
-	trial.byOffset = p.keys == nil // the trial must not use up the key map
+	trial.byOffset = p.keys == nil // the dry run must not consume the key map
 	for _, s := range g {
 		err := p.visitBatches(s, s.base, func(b batch.Batch) error {
 			left, _, err := trial.filterBatch(b)
@@ -83,7 +85,7 @@ func (p *compactionPass) dryRunGroup(g []*segment) (rewrite bool, bytes int64, e
 	return false, 0, nil
 }
 
-// isChanged reports whether filterBatch has left something else of b than b itself.
+// isChanged reports whether left, the result of filterBatch, differs from its input b.
 func isChanged(b, left batch.Batch) bool { return len(left) == 0 || &left[0] != &b[0] }
 
 func (t *txnTracker) clone() *txnTracker {

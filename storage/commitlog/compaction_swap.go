@@ -37,7 +37,8 @@ func (cp *Compactor) swapIn(w *outputWriter, now time.Time) error {
 	}
 	segs := cp.segments.all()
 	at := indexOfRun(segs, w.group)
-	// A truncation may have spared the group, but removed the later records that replace its own.
+	// A truncation may have left this group intact, but removed the later records that supersede
+	// the group's records.
 	newestKeys := w.p.c.segs[segmentOf(w.p.c.segs, w.p.upper-1)]
 	if at < 0 || !slices.Contains(segs, newestKeys) {
 		return ErrSegmentReplaced
@@ -47,7 +48,7 @@ func (cp *Compactor) swapIn(w *outputWriter, now time.Time) error {
 	}
 	cp.journaling.Lock()
 	err := cp.leaveJournal()
-	cp.journaling.Unlock() // later entries lie above the group, which is durable
+	cp.journaling.Unlock() // later journal entries lie above the group, which is durable
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// What Apache Kafka makes of an interrupted swap, Karst does too: a directory as it is left between the steps.
+// Karst resolves an interrupted swap as Apache Kafka does. Each case is the state of a directory
+// between two steps of the swap.
 func TestSwapFilesAreFinishedOrUndone(t *testing.T) {
 	whole := func(t *testing.T) (names map[string][]byte, out []byte) {
 		disk := fixture.NewDisk(1)
@@ -44,7 +45,7 @@ func TestSwapFilesAreFinishedOrUndone(t *testing.T) {
 	base := files.SegmentName(0)
 	for _, x := range []struct {
 		name   string
-		names  []string // with the output as content; those that end in index are empty
+		names  []string // they contain the output; the index files are empty
 		remove []string
 		want   []string
 	}{

@@ -95,7 +95,8 @@ func TestTombstonesAreKeptUntilDeleteHorizon(t *testing.T) {
 	}
 }
 
-// A tombstone in a batch with other records: their timestamps survive the change of the base.
+// A tombstone shares its batch with other records. Their timestamps survive when the delete horizon
+// replaces the base timestamp.
 func TestDeleteHorizonKeepsTimestamps(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "1"}, {Key: "b", Value: ""}}, Time: fixture.T0.Add(-time.Minute)})
@@ -140,7 +141,8 @@ func TestCompactionRemovesAbortedRecords(t *testing.T) {
 	if d := cmp.Diff(want, kinds()); d != "" {
 		t.Fatal(d)
 	}
-	// The marker of the aborted transaction has nothing to mark any more: the next pass gives it a horizon, a later one drops it.
+	// The aborted transaction has no records left. The next pass sets a delete horizon on its
+	// marker, and a later pass drops it.
 	putAll(t, l, fixture.KV{Key: "x", Value: "1"})
 	cleanLogAt(t, l, fixture.T0)
 	if _, ok := logtest.ReadAll(t, l, 3)[0].DeleteHorizon(); !ok {
@@ -156,7 +158,8 @@ func TestCompactionRemovesAbortedRecords(t *testing.T) {
 	}
 }
 
-// An open transaction holds compaction back, and a transaction whose marker lies behind what is cleaned counts by it.
+// An open transaction blocks compaction. A marker beyond the compacted range still decides the
+// outcome of its transaction.
 func TestCompactionStopsAtLastStableOffset(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	putAll(t, l, fixture.KV{Key: "a", Value: "1"}, fixture.KV{Key: "a", Value: "2"})
@@ -201,7 +204,7 @@ func TestCompactionKeepsLastBatchOfProducer(t *testing.T) {
 	}
 }
 
-// Records without a key are of a time before the policy was changed.
+// Records without a key date from before the cleanup policy was changed.
 func TestCompactionDropsRecordsWithoutKey(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	putAll(t, l, fixture.KV{Key: "", Value: "1"}, fixture.KV{Key: "a", Value: "1"}, fixture.KV{Key: "", Value: "2"})
@@ -212,7 +215,7 @@ func TestCompactionDropsRecordsWithoutKey(t *testing.T) {
 	wantSeen(t, l, "1:a=1")
 }
 
-// A map that is too small for all keys makes several passes, each of which gets further.
+// A key map that is too small for all keys leads to several passes, each of which makes progress.
 func TestSmallKeyMapCompactsInSeveralPasses(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	for i := range 400 {

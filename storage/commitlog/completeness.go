@@ -16,8 +16,8 @@ type dirListing struct {
 	Size         int64         // bytes of all .log files
 	infos        []fs.FileInfo // the file info of each .log file, in the order of Bases
 	hasEpochFile bool          // there is an epoch file, so the log has held records
-	suspectEpoch bool          // the file that marks the last batch's leader epoch as damaged exists
-	repaired     bool          // a repair has replaced a segment and left a .damaged file
+	suspectEpoch bool          // suspectEpochFile exists
+	repaired     bool          // a repair has replaced a segment and kept the original file
 }
 
 func parseDirListing(entries []fs.DirEntry) (dirListing, error) {
@@ -56,14 +56,14 @@ func (y *dirListing) orphanIndexIn(from, to int64) (base int64, ok bool) {
 	return 0, false
 }
 
-// completenessCheck finds records that are missing from a log. Checksums cannot: a log that has
-// lost a whole segment, or the end of a file, has only valid batches. A replica that served such a
-// log as complete could make the others truncate theirs.
+// completenessCheck detects records that are missing from a log. Checksums cannot do that: a log
+// that has lost a whole segment, or the end of a file, contains only valid batches. A replica that
+// served such a log as complete could make the other replicas truncate theirs.
 //
-// So the checks compare the files with what was recorded about them: the checkpoints, the marker of
-// a clean shutdown, the gap marks, and index files whose segment is gone. Each check returns nil or
-// the damage, and changes nothing. Open and the offline CorruptionScan share the checks, so that they agree
-// on what is damage.
+// So the checks compare the files with what was recorded about them: the checkpoints, the clean
+// shutdown marker, the gap marks, and index files whose segment is missing. Each check returns nil
+// or the corruption that it found, and changes nothing. Open and the offline CorruptionScan share
+// the checks, so that they agree on what counts as corruption.
 type completenessCheck struct {
 	dirListing
 	o    *Options
@@ -106,7 +106,7 @@ func (c *completenessCheck) lowestStart(first int64) int64 {
 }
 
 // recordedEnd returns the offset that the log is known to have reached, and a name for that offset
-// to use in error messages. The high watermark counts only if there was no power cut, because the
+// to use in error messages. The high watermark counts only if there was no power loss, because the
 // records below it need not be synced.
 func (c *completenessCheck) recordedEnd() (int64, string) {
 	switch o := c.o; {
@@ -132,8 +132,8 @@ func (c *completenessCheck) checkStart() *files.CorruptError {
 }
 
 // checkBoundary compares t, the end of the segment at base, with next, the base offset of the
-// following segment. mayHaveGaps says that a program that writes no gap marks, such as Kafka, may
-// have compacted the log.
+// following segment. mayHaveGaps indicates that a program that writes no gap marks, such as Kafka,
+// may have compacted the log.
 func (c *completenessCheck) checkBoundary(base int64, t tail, next int64, mayHaveGaps bool) *files.CorruptError {
 	if t.next > next {
 		return &files.CorruptError{Path: c.path(next), Reason: "segment overlaps the previous one", Want: t.next, Got: next}
@@ -156,17 +156,18 @@ func (c *completenessCheck) checkEnd(base int64, t tail) *files.CorruptError {
 	if want, record := c.recordedEnd(); t.next < want && c.offsetsGuaranteed() {
 		return &files.CorruptError{Path: c.path(base), Pos: t.pos, Reason: "log ends below its " + record, Want: want, Got: t.next}
 	}
-	// A truncation removes a segment's index files before its .log file. So without a power cut,
-	// which can reorder the removals, an index file beyond the end proves that a segment was lost.
+	// A truncation removes a segment's index files before its .log file. So unless a power loss has
+	// reordered the removals, an index file beyond the log end shows that a segment was lost.
 	if orphan, ok := c.orphanIndexIn(t.next, noLimit); ok && c.o.GapsTracked && c.o.SameBoot && !c.o.CleanShutdown {
 		return &files.CorruptError{Path: c.path(orphan), Reason: "segment is missing, but its index exists"}
 	}
 	return nil
 }
 
-// checkSize compares the log's size with its size at the last clean shutdown. That finds a loss in
-// the compacted part of a log, where gaps in the offsets prove nothing. A log that an earlier
-// version has repaired is exempt: that repair shrank files and left the shutdown marker.
+// checkSize compares the log's size with its size at the last clean shutdown. That detects a loss
+// in the compacted part of a log, where gaps in the offsets are normal. A log that an earlier
+// version has repaired is exempt, because that repair shrank files and left the shutdown marker in
+// place.
 func (c *completenessCheck) checkSize() *files.CorruptError {
 	if e := c.o.AtShutdown; e != nil && c.Size < e.Size && (c.o.GapsTracked || !c.repaired) {
 		return &files.CorruptError{

@@ -17,7 +17,7 @@ import (
 
 // Config holds the topic settings that apply to a log. SetConfig replaces it as a whole. Start from DefaultConfig.
 type Config struct {
-	SegmentBytes       int32         // segment.bytes: a segment grows no larger
+	SegmentBytes       int32         // segment.bytes: maximum size of a segment
 	SegmentIndexBytes  int32         // segment.index.bytes: a full index rolls its segment
 	IndexIntervalBytes int32         // index.interval.bytes: log bytes per index entry
 	SegmentAge         time.Duration // segment.ms: the active segment is rolled when its first batch is this old
@@ -25,26 +25,28 @@ type Config struct {
 	RetentionBytes     int64         // retention.bytes: -1 for no bound
 	RetentionAge       time.Duration // retention.ms: negative for no bound
 	Delete, Compact    bool          // cleanup.policy; old segments are deleted only with Delete
-	MinDirtyRatio      float64       // min.cleanable.dirty.ratio: share of the log that must be uncleaned before it is compacted
-	MinCompactionLag   time.Duration // min.compaction.lag.ms: younger records are left alone
-	MaxCompactionLag   time.Duration // max.compaction.lag.ms: older ones are compacted whatever the ratio; 0 for no bound
+	MinDirtyRatio      float64       // min.cleanable.dirty.ratio: uncompacted share of the log at which a pass is due
+	MinCompactionLag   time.Duration // min.compaction.lag.ms: younger records are not compacted
+	MaxCompactionLag   time.Duration // max.compaction.lag.ms: older records are compacted at any ratio; 0 for no bound
 	DeleteRetention    time.Duration // delete.retention.ms: how long tombstones and markers stay after their first cleaning
 	FlushMessages      int64         // flush.messages: an append syncs when this many records are unsynced; 0 never
 	FlushInterval      time.Duration // flush.ms: maximum age of unsynced records; 0 for none
 	Fsync              bool          // karst.durability=fsync: the high watermark follows SyncedEnd
-	FileDeleteDelay    time.Duration // file.delete.delay.ms: from a segment's removal to the unlinking of its files
-	Preallocate        bool          // preallocate: a new segment's file gets its full length at once
-	ProducerExpiry     time.Duration // producer.id.expiration.ms: producers without writes are forgotten after it
-	MaxProducers       int           // the most producers per log; beyond it, the longest idle are dropped
+	FileDeleteDelay    time.Duration // file.delete.delay.ms: delay before a deleted segment's files are unlinked
+	Preallocate        bool          // preallocate: a new segment's file is created with its full length
+	ProducerExpiry     time.Duration // producer.id.expiration.ms: idle producers expire after this time
+	MaxProducers       int           // maximum number of producers; beyond it, the longest idle are dropped
 
-	// Replicated says that the log is a partition's replica. retention.ms and retention.bytes then
-	// apply only while it leads; see LogStartState.SetIsLeader.
+	// Replicated indicates that the log is a replica of a partition. retention.ms and
+	// retention.bytes then apply only while this replica is the leader; see
+	// LogStartState.SetIsLeader.
 	Replicated bool
-	// Internal says that the broker keeps its own state in the log, which may use the disk's reserve.
+	// Internal indicates that the log holds the broker's own state, and may therefore use the disk
+	// reserve.
 	Internal bool
 
-	// The next three fields are no topic settings. They come from the state of a partition
-	// that copies its records from another cluster or from a backup.
+	// The next three fields are not topic settings. They come from the state of a partition that
+	// ingests its records from another cluster or from a backup.
 	SuspendCleanup     bool  // neither retention nor compaction removes anything
 	Ingesting          bool  // compaction stops at Compactor.AllowedBelow
 	KeepProducersBelow int64 // producers with a lower id do not expire
@@ -61,7 +63,7 @@ const (
 // DefaultMaxProducers is the default of Config.MaxProducers.
 const DefaultMaxProducers = 100_000
 
-// DefaultConfig has Kafka's defaults.
+// DefaultConfig returns Kafka's defaults.
 func DefaultConfig() Config {
 	return Config{
 		SegmentBytes: defaultSegmentBytes, SegmentIndexBytes: defaultIndexBytes, IndexIntervalBytes: defaultIndexInterval,
@@ -71,7 +73,7 @@ func DefaultConfig() Config {
 	}
 }
 
-// withDefaults returns c with defaults in place of the values that would make no sense.
+// withDefaults returns c with defaults in place of unset or invalid values.
 func (c Config) withDefaults() Config {
 	if c.SegmentBytes <= 0 {
 		c.SegmentBytes = defaultSegmentBytes
@@ -98,8 +100,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// ShutdownState holds a log's offsets and size. It is recorded at a clean shutdown, so that the next start
-// need not open the log.
+// ShutdownState holds a log's offsets and size. It is recorded at a clean shutdown, so that the
+// broker need not open the log's files when it restarts.
 type ShutdownState struct {
 	Start, End    int64
 	HighWatermark int64
@@ -108,54 +110,59 @@ type ShutdownState struct {
 	Size          int64 // bytes of all segments
 }
 
-// Options says where a log is and what is known about it.
+// Options holds the location of a log, the state that its log directory has recorded about it, and
+// its callbacks.
 type Options struct {
 	FS              vfs.FS
-	Dir             string // the partition's directory; made when it is missing
+	Dir             string // the partition's directory; created if it is missing
 	DirEntryDurable bool   // the directory's entry in its parent is durable
 	Topic           string
 	Partition       int32
 	TopicID         uuid.UUID // the creator of the directory writes it to partition.metadata
 	Config          Config
 
-	// These offsets come from the log directory's checkpoint files. Each is 0 if its file is missing
-	// or damaged.
+	// These offsets come from the log directory's checkpoint files. Each is 0 if its file is
+	// missing or corrupt.
 	RecoveryPoint, LogStart, HighWatermark int64
 	Cleaned                                int64 // compaction has processed all offsets below this one
 
 	CleanShutdown bool           // the last shutdown was clean, so no batches are verified
-	AtShutdown    *ShutdownState // the log's offsets at a clean stop; no file is then opened until the log is used
+	AtShutdown    *ShutdownState // the state at a clean shutdown; no file is then opened until the log is used
 
-	// SameBoot says that there was no power cut and no failed sync since the log was last opened. All that was written
-	// must then be there, and recovery may remove only an incomplete last batch.
+	// SameBoot indicates that there was no power loss and no failed sync since the log was last
+	// opened. Everything that was written must then be present, and recovery may remove only an
+	// incomplete last batch.
 	SameBoot bool
-	// GapsTracked says that the last program to write the log recorded each intended gap (offset_gaps.go), and
-	// lowered the checkpoints before each truncation. Any other gap, or an end below the
-	// checkpoints, is then damage. Kafka and earlier versions of Karst do neither.
+	// GapsTracked indicates that the last program to write the log recorded each intentional offset
+	// gap (offset_gaps.go), and lowered the checkpoints before each truncation. Any other gap, or a
+	// log end below the checkpoints, is then corruption. Kafka and earlier versions of Karst do
+	// neither.
 	GapsTracked bool
 
-	// AlreadySynced says that the whole file system was synced since the previous process last wrote. Recovery then syncs only its
-	// own changes.
+	// AlreadySynced indicates that the whole file system was synced after the previous process last
+	// wrote to it. Recovery then syncs only its own changes.
 	AlreadySynced bool
-	// SyncAfterOpen weakens AlreadySynced: the caller syncs the file system only after Open, but before it
-	// uses the log. It needs SameBoot. Open then fails unless the log has only a few bytes above
-	// its recovery point, and none of them are torn. After an error, open the log again once the
-	// sync is done.
+	// SyncAfterOpen weakens AlreadySynced: the caller syncs the file system only after Open, but
+	// before it uses the log. It requires SameBoot. Open then fails unless the log has only a few
+	// bytes above its recovery point, and none of them are torn. After an error, open the log again
+	// once the sync is done.
 	SyncAfterOpen bool
-	// NewDir says that Dir was just made, and that the caller syncs the whole file system before it
-	// uses the log. Open then reads nothing and syncs nothing.
+	// NewDir indicates that Dir was just created, and that the caller syncs the whole file system
+	// before it uses the log. Open then reads nothing and syncs nothing.
 	NewDir bool
 
 	Configs *ConfigPool // shared by the logs of a process; may be nil
-	// Limits the open files of a process's logs; nil gives this log its own cache.
+	// Cache limits the open files of all logs in the process. If it is nil, this log gets its own
+	// cache.
 	Cache *FileCache
-	// Queue gives background work its turns on the log's disk. It may be nil.
+	// Queue schedules the I/O on the log's disk. It may be nil.
 	Queue   *iosched.Queue
-	Space   *DiskSpace                        // says which appends are refused with FullError; nil refuses none
-	Stalled *atomic.Pointer[files.StallError] // set while the disk is stalled: appends and truncations are refused with it
+	Space   *DiskSpace                        // decides which appends fail with FullError; nil rejects none
+	Stalled *atomic.Pointer[files.StallError] // set while the disk is stalled: appends and truncations fail with it
 	Wall    func() time.Time                  // nil is time.Now
-	// ExpiryCutoff returns the time of Wall since which the cluster has run for a term. Producers and
-	// tombstones expire by it. nil: it always ran.
+	// ExpiryCutoff returns the wall clock time since which the cluster has been up for a total
+	// duration of term. Producers and tombstones expire relative to it, so that downtime does not
+	// count. If it is nil, the cluster is assumed to have had no downtime.
 	ExpiryCutoff func(term time.Duration) time.Time
 	Logger       *slog.Logger // nil discards
 
@@ -164,17 +171,19 @@ type Options struct {
 	// BeforeTruncate is called before the log's end is moved down to a smaller offset. The recorded recovery point and high
 	// watermark must not lie above it when BeforeTruncate returns; an error keeps the log as it is.
 	BeforeTruncate func(l *Log, to int64) error
-	// LeaveJournal is called before bytes of the segments are removed or replaced, once all that
-	// the journal holds of the log is synced in them. When it returns nil, the journal must never
-	// write those bytes back. An error keeps the log as it is.
+	// LeaveJournal is called before bytes of the segments are removed or replaced, once all of the
+	// log's records in the journal are also synced in the segments. After it has returned nil, a
+	// replay of the journal must never write those bytes back. An error leaves the log unchanged.
 	LeaveJournal func(l *Log) error
 	// BeforeLongRecovery is called before a log of more than 1 MiB is recovered from a crash. It
 	// may block, to limit how many such recoveries run at a time.
 	BeforeLongRecovery func()
 	// OnRetentionDue is called when ApplyRetention should run soon: AdvanceStart has left a whole
-	// segment to delete, or the archive of a log on a full disk has grown. It must not block.
+	// segment to delete, the archive has grown while the disk is full or during a restore, or
+	// retention was shortened while the disk is nearly full. It must not block.
 	OnRetentionDue func(l *Log)
-	// OnCorruption is called, without locks, when a read finds damaged batches, or files have vanished.
+	// OnCorruption is called, without locks, when a read finds corrupt batches, or when segment
+	// files have disappeared.
 	OnCorruption func(l *Log, d Corruption)
 	// OnOffline is called once, without locks, with the first I/O error after which the directory
 	// cannot be trusted.
@@ -209,7 +218,7 @@ func (p *ConfigPool) get(c Config) *Config {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// A Config with Archive.Owned is never equal, because that is a func.
+	// A Config with ArchiveConfig.Owned is never equal, because that is a func.
 	if p.scratch = c.withDefaults(); !reflect.DeepEqual(p.last, &p.scratch) {
 		p.last = new(p.scratch)
 	}

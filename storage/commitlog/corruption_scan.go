@@ -14,13 +14,14 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// CorruptionScan reads every batch of a log that is not in use, and lists the damage. The offline tools
-// Verify and Repair of package inspect share it, so that Repair fixes exactly what Verify reports.
+// CorruptionScan reads every batch of a log that is not in use, and lists the corrupt ranges. The
+// offline tools Verify and Repair of package inspect share it, so that Repair fixes exactly what
+// Verify reports.
 //
-// Recovery stops at the first damage and trusts what lies below the recovery point. A survey does
-// neither: after damage it searches for the next valid batch and goes on, so that a repair gives up
-// only the records that cannot be read. Use NewCorruptionScan, then Segment for each segment, then Finish.
-// Only FillGaps changes files.
+// Recovery stops at the first corruption and trusts what lies below the recovery point. This scan
+// does neither: after a corrupt range it searches for the next valid batch and continues, so that a
+// repair discards only the records that cannot be read. Call NewCorruptionScan, then ScanSegment
+// for each segment, then Finish. Only FillGaps changes files.
 type CorruptionScan struct {
 	completenessCheck
 	Entries  []fs.DirEntry
@@ -30,15 +31,15 @@ type CorruptionScan struct {
 
 	Visit func(b batch.Batch, base, pos int64) // called with each valid batch; may be nil
 
-	end            tail  // how far the survey has come; its epoch is that of the last valid batch
+	end            tail  // how far the scan has come; its epoch is that of the last valid batch
 	compacted      bool  // the log shows signs of compaction
 	lastSegmentGap int64 // base of the last segment with a legitimate gap before it
 	Found          []RepairTarget
 	bounded        int // how many of Found have a valid batch after them
 
 	lostPrefix incomplete.Range // the offsets that are lost before the first segment
-	// compactionGaps has the gaps between segments that compaction explains. If the log has shrunk, any of
-	// them may be a lost segment instead.
+	// compactionGaps holds the gaps between segments that compaction explains. If the log has
+	// shrunk, any of them may be a lost segment instead.
 	compactionGaps []RepairTarget
 	shrunk         bool
 }
@@ -46,22 +47,23 @@ type CorruptionScan struct {
 // CorruptRange is a range of offsets whose records cannot be read.
 type CorruptRange struct {
 	File     string // name within the directory; empty for the directory itself
-	Pos      int64  // where the damage begins
-	Bytes    int64  // size of the damage
+	Pos      int64  // position at which the corruption begins
+	Bytes    int64  // number of corrupt bytes
 	From, To int64  // offsets, To exclusive; equal when only a torn tail was truncated
 	Reason   string
 }
 
-// RepairTarget is one damaged range, with what a repair needs to know about it.
+// RepairTarget is one corrupt range, with the details that a repair needs.
 type RepairTarget struct {
 	CorruptRange
 	Segment   int64 // base offset of the segment that a repair must rewrite; -1 for none
 	At        int64 // position in that segment
-	Epoch     int32 // leader epoch of the batch before the damage
+	Epoch     int32 // leader epoch of the batch before the corruption
 	nextEpoch int32 // of the batch after it, or the highest that the log can have
 }
 
-// NewCorruptionScan lists the partition's directory. absent says that it is known to be missing.
+// NewCorruptionScan lists the partition's directory. absent indicates that the directory is known
+// to be missing.
 func NewCorruptionScan(o Options, absent bool) (s *CorruptionScan, err error) {
 	fsys, dir := o.FS, o.Dir
 	s = &CorruptionScan{o: &o, gaps: newGapMarks(), absent: absent, end: tail{epoch: -1}}
@@ -70,7 +72,7 @@ func NewCorruptionScan(o Options, absent bool) (s *CorruptionScan, err error) {
 	}
 	s.gaps.read(s.Entries)
 	swaps, _ := swapsIn(s.Entries)
-	// The leader epoch file is optional here: it only helps to tell which batch is damaged.
+	// The leader epoch file is optional here: it only helps to determine which batch is corrupt.
 	starts, _ := files.ReadEpochFile(fsys, filepath.Join(dir, files.EpochFile))
 	s.swapping, s.stored = len(swaps) > 0, &epochList{starts: starts, current: files.EpochStart{Epoch: -1}}
 	if s.dirListing, err = parseDirListing(s.Entries); err != nil {
@@ -87,8 +89,8 @@ func NewCorruptionScan(o Options, absent bool) (s *CorruptionScan, err error) {
 	return s, err
 }
 
-// addCorruption records n damaged bytes that begin at t, in the segment with that base offset. to is
-// the offset at which the log continues.
+// addCorruption records n corrupt bytes that begin at t, in the segment with the given base offset.
+// to is the offset at which the log continues.
 func (s *CorruptionScan) addCorruption(bad *files.CorruptError, base int64, t tail, to, n int64) {
 	r := CorruptRange{Pos: bad.Pos, Bytes: n, From: t.next, To: max(t.next, to), Reason: bad.Detail()}
 	if bad.Path != s.o.Dir {
@@ -138,7 +140,7 @@ func (s *CorruptionScan) scan(i, chunk int, use func(*scan) error) error {
 	return use(sc)
 }
 
-// ScanSegment surveys segment i. Call it for each of Bases in order, then call Finish.
+// ScanSegment scans segment i. Call it for each of Bases in order, then call Finish.
 func (s *CorruptionScan) ScanSegment(i int) error {
 	if err := s.scan(i, recoverChunk, func(sc *scan) error { return s.checkBatches(i, sc) }); err != nil {
 		return err
@@ -229,7 +231,7 @@ func (s *CorruptionScan) batchAfter(i int, sc *scan, b batch.Batch) (after locat
 	}
 	after = locatedBatch{base: s.Bases[i+1], epoch: -1}
 	err = s.scan(i+1, headerChunk, func(next *scan) error {
-		if h, err := next.header(); err == nil { // an error is reported when that segment is surveyed
+		if h, err := next.header(); err == nil { // an error is reported when that segment is scanned
 			after.epoch = h.LeaderEpoch()
 		}
 		return nil
@@ -237,7 +239,8 @@ func (s *CorruptionScan) batchAfter(i int, sc *scan, b batch.Batch) (after locat
 	return after, true, err
 }
 
-// skipCorruption records the current damage and moves on to the next valid batch.
+// skipCorruption records the corruption at the current position and advances to the next valid
+// batch.
 func (s *CorruptionScan) skipCorruption(i int, sc *scan, bad *files.CorruptError) (err error) {
 	if sc.pos, err = nextValidBatch(sc.f, sc.path, sc.pos+1, sc.end, sc.next+1); err != nil {
 		return err
@@ -278,12 +281,12 @@ func (s *CorruptionScan) Finish() {
 	}
 }
 
-// End returns the offset up to which the survey has read the log.
+// End returns the offset up to which the scan has read the log.
 func (s *CorruptionScan) End() int64 { return s.end.next }
 
-// Fillers returns the empty batches that take the offsets of a finding. They get the leader epochs
-// of the lost records, as far as the epoch file tells them. A backup or a mirror compares epochs,
-// and would take others for a log that has diverged.
+// Fillers returns the empty batches that occupy the offsets of a corrupt range. They get the leader
+// epochs of the lost records, as far as the epoch file has them. A backup or a mirror compares
+// epochs, and would treat different ones as a divergent log.
 func (s *CorruptionScan) Fillers(f RepairTarget) (batches []byte) {
 	for from := f.From; from < f.To; {
 		to := f.To
@@ -298,7 +301,7 @@ func (s *CorruptionScan) Fillers(f RepairTarget) (batches []byte) {
 	return batches
 }
 
-// fillSegments writes the fillers of a finding as segments of their own. It begins with the last,
+// fillSegments writes the fillers of a corrupt range as separate segments. It begins with the last,
 // so that an interruption leaves a shorter gap in the same place.
 func (s *CorruptionScan) fillSegments(f RepairTarget) error {
 	for from := f.From; from < f.To; f.To = f.From {
@@ -340,8 +343,8 @@ func (s *CorruptionScan) FillGaps(first int64) error {
 	return err
 }
 
-// ensureSnapshot writes an empty producer snapshot at offset first, unless an intact one is there.
-// The producers of the earlier records are then forgotten.
+// ensureSnapshot writes an empty producer snapshot at offset first, unless an intact one exists.
+// The producer state of the earlier records is then lost.
 func (s *CorruptionScan) ensureSnapshot(first int64) error {
 	path := files.SegmentPath(s.o.Dir, first, files.SuffixSnapshot)
 	if intact, err := snapshotIntact(s.o.FS, path); intact || err != nil {

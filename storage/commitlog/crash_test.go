@@ -21,18 +21,18 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// history is what was done to a log, for comparing with what a crash left.
+// history records the operations on a log, for comparison with its state after a crash.
 type history struct {
 	batches       []batch.Batch // appended without an error
-	pending       []batch.Batch // whose append failed: may be there or not
+	pending       []batch.Batch // their append failed, so they may or may not be in the log
 	synced        int64
-	recoveryPoint int64 // recovery point on record
-	start         int64 // log start on record
+	recoveryPoint int64 // the checkpointed recovery point
+	start         int64 // the checkpointed log start offset
 	seqs          map[int64]int32
 	durable       bool // the disk was synced since the process was killed
 }
 
-const txnProducer = 9 // the one of these producers that has transactions
+const txnProducer = 9 // the only transactional producer
 
 // nextBatch makes a batch of one of three idempotent producers, or of none.
 func (h *history) nextBatch(r *rand.Rand) batch.Batch {
@@ -73,7 +73,7 @@ func (h *history) mark(l *Log, commit bool) error {
 	return nil
 }
 
-// truncate cuts a log and its history.
+// truncate truncates a log and its history.
 func (h *history) truncate(l *Log, to int64) error {
 	if err := l.TruncateTo(fixture.AnyEpoch, to); err != nil {
 		return err
@@ -96,7 +96,7 @@ func (h *history) trim(l *Log, to int64) error {
 
 func (h *history) leader() int32 { return int32(len(h.batches) / 15) }
 
-// run does random things to a log until one fails.
+// run applies random operations to a log until one fails.
 func (h *history) run(l *Log, r *rand.Rand, steps int) error {
 	for range steps {
 		var err error
@@ -127,7 +127,8 @@ func (h *history) run(l *Log, r *rand.Rand, steps int) error {
 	return nil
 }
 
-// check holds a log that was opened after a crash against the history: a prefix that has all that was synced.
+// check compares a log that was opened after a crash with the history. It must be a prefix that
+// includes everything that was synced.
 func (h *history) check(l *Log) error {
 	got, err := logtest.TryReadAll(l, l.LocalStart(), 700)
 	if err != nil {
@@ -136,7 +137,7 @@ func (h *history) check(l *Log) error {
 	if l.Start() > h.start {
 		return fmt.Errorf("starts at %d, want %d", l.Start(), h.start)
 	}
-	gone := 0 // batches in front of the local start
+	gone := 0 // batches below the local start offset
 	for gone < len(h.batches) && h.batches[gone].LastOffset() < l.LocalStart() {
 		gone++
 	}
@@ -158,7 +159,7 @@ func (h *history) check(l *Log) error {
 	return h.checkState(l, append(slices.Clone(h.batches[:gone]), got...))
 }
 
-// checkState: epochs, producers and transactions are those of the batches that are there.
+// checkState checks that the epochs, producers and transactions match the batches in the log.
 func (h *history) checkState(l *Log, got []batch.Batch) error {
 	epochs := &epochList{last: -1}
 	state := producer.NewState(100)
@@ -203,7 +204,7 @@ func persistentState() cmp.Option {
 	}
 }
 
-// rebase makes what is there after a crash the new beginning.
+// rebase resets the history to what the log contains after a crash.
 func (h *history) rebase(l *Log) {
 	got, err := logtest.TryReadAll(l, l.LocalStart(), 1<<20)
 	if err != nil { // a read that failed
@@ -224,7 +225,7 @@ func (h *history) sequences() {
 	}
 }
 
-// applyOptions opens the log of this history as its directory's owner would.
+// applyOptions sets the options with which the log directory would open the log of this history.
 func (h *history) applyOptions(o *Options) {
 	o.RecoveryPoint, o.LogStart, o.AlreadySynced = h.recoveryPoint, h.start, h.durable
 	o.GapsTracked = true
@@ -242,7 +243,8 @@ func (h *history) syncDisk(fs vfs.FS) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// A log after any number of power cuts is a prefix of what was written, and has all that was synced.
+// After any number of power losses, a log is a prefix of what was written, and includes everything
+// that was synced.
 func TestPowerLossLeavesASyncedPrefix(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		seed := rapid.Uint64().Draw(t, "seed")
@@ -250,7 +252,7 @@ func TestPowerLossLeavesASyncedPrefix(t *testing.T) {
 	})
 }
 
-// The power cut of this seed takes the last 7 bytes of a marker, in which one bit was set.
+// With this seed, the power loss discards the last 7 bytes of a marker, in which one bit was set.
 func TestLostSectorWithOneSetBitIsNotCorruption(t *testing.T) { runPowerLosses(t, 3774, 1, 12) }
 
 type failer interface {
@@ -296,8 +298,8 @@ func runPowerLosses(t failer, seed uint64, crashes, steps int) {
 	}
 }
 
-// The process ends at every single operation that changes the disk, by a kill or by a power cut, during normal work,
-// during recovery and during a clean stop.
+// The process is killed, or power is lost, at every operation that changes the disk: during normal
+// work, during recovery and during a clean shutdown.
 func TestCrashAtEveryOperation(t *testing.T) {
 	testkit.Slow(t)
 	for _, power := range []bool{false, true} {
@@ -367,8 +369,9 @@ func crashAt(t *testing.T, n int, power, disk bool) (done bool) {
 	return false
 }
 
-// Every operation fails once, each in a run of its own. Whatever was acknowledged is there after a restart, the log goes
-// on or is offline, and it is never asked to sync again after a failed sync.
+// Every disk operation fails once, each in a separate run. Everything that was acknowledged is
+// present after a restart, the log either continues or goes offline, and a failed sync is never
+// retried.
 func TestEveryOperationFailsOnce(t *testing.T) {
 	testkit.Slow(t)
 	for _, cause := range []error{syscall.EIO, syscall.ENOSPC} {
@@ -445,7 +448,8 @@ func failAt(t *testing.T, n int, cause error) (done bool) {
 	return !failed && faulty.Count() < n
 }
 
-// beforeTruncate keeps the recovery point on record below a cut, as the owner of the directory does.
+// beforeTruncate lowers the checkpointed recovery point before a truncation, as the log directory
+// does.
 func (h *history) beforeTruncate(o *Options) {
 	o.BeforeTruncate = func(_ *Log, to int64) error {
 		h.recoveryPoint, h.synced = min(h.recoveryPoint, to), min(h.synced, to)
@@ -453,7 +457,8 @@ func (h *history) beforeTruncate(o *Options) {
 	}
 }
 
-// pendingLost: a batch whose append failed is not in a log that goes on: it was cut off.
+// pendingLost reports whether the log ends with the last successful append, so that the batch of a
+// failed append was truncated.
 func (h *history) pendingLost(l *Log) bool {
 	return len(h.batches) > 0 && h.batches[len(h.batches)-1].NextOffset() == l.End()
 }

@@ -13,9 +13,10 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// The disk is full at whatever moment, for the log or any file beside it: the index, a snapshot, the epochs, the
-// transaction index, a new segment, what compaction writes. Nothing goes offline, what is there is served, a restart on the
-// full disk opens it, and with room again all goes on.
+// The disk becomes full at every possible moment: while the log writes a batch, an index, a
+// snapshot, the epochs, the transaction index, a new segment or the output of compaction. The log
+// stays online, serves its records, can be opened on the full disk, and accepts writes again once
+// there is space.
 func TestLogSurvivesFullDiskAtAnyOperation(t *testing.T) {
 	for room := int64(0); room < 9000; room += 151 {
 		for _, crash := range []bool{false, true} {
@@ -34,7 +35,7 @@ type fullDisk struct {
 	room int64
 	l    *Log
 
-	want    map[int64]string // key by offset of what was acknowledged, save for what was aborted
+	want    map[int64]string // keys of the acknowledged records by offset, except aborted ones
 	pending []int64          // offsets in want of the transaction that is open
 	aborted []int64
 	seq     int32
@@ -57,7 +58,8 @@ func (f *fullDisk) open(change ...func(*Options)) bool {
 	return true
 }
 
-// tolerate tells whether an operation went well, and complains unless it failed for want of room.
+// tolerate reports whether an operation succeeded, and fails the test for any error other than a
+// full disk.
 func (f *fullDisk) tolerate(what string, err error) bool {
 	f.Helper()
 	if err != nil && !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, ErrSegmentReplaced) {
@@ -81,7 +83,7 @@ func (f *fullDisk) put(k fixture.KVBatch) bool {
 	return true
 }
 
-// step does a bit of everything that takes room.
+// step performs each kind of operation that needs disk space.
 func (f *fullDisk) step(i int32) {
 	l := f.l
 	f.put(fixture.KVBatch{})
@@ -167,8 +169,8 @@ func (f *fullDisk) run(crash bool) {
 	}
 }
 
-// The scheduler repeats the syncs of logs that count as unsynced. An idle log has no append that
-// would make it so, and its failure would be reported for ever.
+// The scheduler retries the syncs of logs that count as unsynced. An idle log has no append that
+// would mark it as unsynced, so its failure would be reported indefinitely.
 func TestFailedSyncOfIdleLogIsRetried(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)

@@ -5,45 +5,48 @@ import (
 	"time"
 )
 
-// DiskSpace is the free space of a log directory's disk, and the rule for who may use it. The logs of
-// the directory share it. The zero value is a disk of unknown size that has room.
+// DiskSpace tracks the free space of a log directory's disk, and decides which writes may use it.
+// The logs of the directory share it. The zero value is a disk of unknown size that has free space.
 //
-// Producers stop at the reserve (karst.disk.reserve). The reserve is for what gets a cluster out of
-// that state, and each purpose leaves some of it to the next. What none of them may take is for the
-// metadata log, for checkpoints and for deleting.
+// Producers are rejected when only the reserve (karst.disk.reserve) is left. The reserve is for the
+// writes that let a cluster recover from that state. Each writePurpose may use more of it than the
+// previous one. The remainder, which none of them may use, is for the metadata log, for checkpoints
+// and for deletions.
 //
-// Asking the file system at each append would be too slow, so writes count the free bytes down
-// between two measurements.
+// Querying the file system at each append would be too slow, so between two measurements each write
+// is subtracted from the free bytes.
 type DiskSpace struct {
 	total, free, reserve atomic.Int64
-	recent               atomic.Int64 // about the bytes that were written in the last runningOutLeadTime
+	recent               atomic.Int64 // approximate bytes written during the last runningOutLeadTime
 	compacting           atomic.Int64 // bytes that running compactions may still write
 	reserveReached       atomic.Bool  // producers have reached the reserve
 	exhausted            atomic.Bool
 }
 
-// writePurpose says what a write is for, and thereby how much of the reserve it may use.
+// writePurpose classifies a write, and thereby determines how much of the disk reserve it may use.
 type writePurpose uint8
 
 const (
 	forProducer   writePurpose = iota // records of a client, a mirror or a restore
 	forFollower                       // records that a leader has accepted; disks never fill at the same moment
-	forOpenTxn                        // the same, if the end of a transaction waits for them
+	forOpenTxn                        // likewise, while a transaction marker has to follow them
 	forBroker                         // markers, and the state of groups
-	forCompaction                     // it frees more than it writes, also when groups have used up their part
+	forCompaction                     // it frees more than it writes, so it may run when groups no longer can
 )
 
 const (
 	unlimitedSpace = 1 << 62
 	// maxProtectedBytes bounds the part of the reserve that no append may use.
 	maxProtectedBytes = 512 << 20
-	// maxNearlyFullMargin bounds how far above the reserve a disk is tight.
+	// maxNearlyFullMargin bounds the free space above the reserve at which a disk counts as nearly
+	// full or as running out of space.
 	maxNearlyFullMargin = 4 << 30
-	// runningOutLeadTime is how long before producers would be refused a disk is hurried.
+	// runningOutLeadTime is how long before producers would be rejected a disk counts as running
+	// out of space.
 	runningOutLeadTime = 10 * time.Second
 )
 
-// minFree returns the bytes that a write must leave free.
+// minFree returns the bytes that a write with purpose p must leave free.
 func (s *DiskSpace) minFree(p writePurpose) int64 {
 	reserve := s.reserve.Load()
 	last := min(reserve/4, s.total.Load()/64, maxProtectedBytes)
@@ -83,20 +86,22 @@ func (s *DiskSpace) RecordWrite(n int) {
 	}
 }
 
-// DecayWriteRate lets the writes so far count less towards the present rate, because time has passed.
+// DecayWriteRate reduces the weight of earlier writes in the estimate of the current write rate,
+// because the duration d has passed.
 func (s *DiskSpace) DecayWriteRate(d time.Duration) {
 	s.recent.Add(-int64(float64(s.recent.Load()) * min(1, d.Seconds()/runningOutLeadTime.Seconds())))
 }
 
-// SetExhausted says whether the file system refuses writes whatever space it reports, as under a
-// quota. No append is tried then, until the next measurement.
+// SetExhausted records whether the file system rejects writes regardless of the free space that it
+// reports, as under a quota. No append is attempted then, until the next measurement.
 func (s *DiskSpace) SetExhausted(is bool) { s.exhausted.Store(is) }
 
-// Full reports whether producers are refused.
+// Full reports whether writes from producers are rejected.
 func (s *DiskSpace) Full() bool { return s.reserveReached.Load() || s.exhausted.Load() }
 
-// ProducerBudget returns the bytes that producers may still write, or minus those that must be freed first.
-// They resume only slightly above the reserve, to avoid flapping.
+// ProducerBudget returns the bytes that producers may still write. A negative result is the number
+// of bytes that must be freed first. Producers resume only slightly above the reserve, to avoid
+// flapping.
 func (s *DiskSpace) ProducerBudget() int64 {
 	room := s.available(forProducer)
 	if s.Full() {
@@ -105,21 +110,23 @@ func (s *DiskSpace) ProducerBudget() int64 {
 	return room
 }
 
-// NearlyFull reports whether the disk is full or close to it. Files that no reader can reach any more
-// are then unlinked without their delay, and a shortened retention is applied at once.
+// NearlyFull reports whether the disk is full or close to it. Files that no reader can reach any
+// more are then unlinked without file.delete.delay.ms, and a shortened retention is applied
+// immediately.
 func (s *DiskSpace) NearlyFull() bool {
 	return s.Full() || s.ProducerBudget() < min(s.total.Load()/8, maxNearlyFullMargin)
 }
 
-// RunningOut reports whether producers are refused, or are about to be at their present rate. Only then
-// do retention and compaction run ahead of their intervals. The settings allow that at any time, but
-// the reader of a backfill or of a change stream needs the time between two rounds, and a disk can
-// stay well filled for years.
+// RunningOut reports whether the disk is running out of space: producers are being rejected, or
+// soon will be at their current rate. Only then do retention and compaction run ahead of their
+// intervals. The settings would allow that at any time, but the consumer of a backfill or of a
+// change stream needs the time between two runs, and a disk can stay nearly full for years.
 func (s *DiskSpace) RunningOut() bool {
 	return s.Full() || s.available(forProducer) < min(s.recent.Load(), s.total.Load()/32, maxNearlyFullMargin)
 }
 
-// remeasure renews the free bytes, because the count does not show what has been freed.
+// remeasure reads the free space from the file system again, because the running count does not
+// include freed bytes.
 func (d *partitionDir) remeasure() {
 	if d.space.total.Load() > 0 {
 		if _, free, err := d.fs.Space(d.path); err == nil {
@@ -141,10 +148,11 @@ const (
 	minSegmentBytes = 256 << 10
 )
 
-// segmentBytes returns the size at which a log's segments are rolled. Space comes back only in
-// whole segments, so they are small beside the disk, and the more so in a small log, of which there
-// may be many. They are also small beside retention.bytes, unless the log grows much faster than
-// retention runs. A segment.bytes other than the default holds unless it is too large for the disk.
+// segmentBytes returns the size at which a log's segments are rolled. Space is freed only in whole
+// segments, so they must be small relative to the disk. They are smaller still in a small log,
+// because there may be many such logs. They are also small relative to retention.bytes, unless the
+// log grows much faster than retention runs. A segment.bytes other than the default is respected
+// unless it is too large for the disk.
 func (c *Config) segmentBytes(diskBytes, logBytes int64) int64 {
 	size, isDefault := int64(c.SegmentBytes), c.SegmentBytes == defaultSegmentBytes
 	if most := diskBytes / segmentsPerDisk; most > 0 && (isDefault || most < size) {

@@ -77,8 +77,8 @@ func TestCompactionWritesNothingIfNothingIsRemoved(t *testing.T) {
 	}
 }
 
-// The first segment is too large to be rewritten. The garbage behind it goes all the same, but not
-// the tombstone for one of its records.
+// The first segment is too large to be rewritten. Superseded records in later segments are still
+// removed, but the tombstone for one of its records is kept.
 func TestCompactionSkipsSegmentsThatDoNotFitOnDisk(t *testing.T) {
 	disk, space := fixture.NewDisk(1), new(DiskSpace)
 	l := openTest(t, disk, with(compacting), func(o *Options) { o.Space, o.Config.SegmentBytes = space, 1<<20 })

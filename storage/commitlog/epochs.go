@@ -12,11 +12,11 @@ import (
 
 // epochList is the immutable history of a log's leader epochs (KIP-101).
 //
-// A follower uses it to find where its log diverges from the leader's; see Log.EndOffsetForEpoch. Epochs and
-// their start offsets both ascend. A change makes a new list, so readers need no lock. The epoch
-// file is only a cache of what the batch headers say. An append does not write it; the next sync
-// does, before the recovery point moves. Recovery verifies the file against the batches, and
-// rebuilds it if they disagree.
+// A follower uses it to find where its log diverges from the leader's; see Log.EndOffsetForEpoch.
+// Epochs and their start offsets both ascend. A change creates a new list, so readers need no lock.
+// The epoch file is only a cache of the epochs in the batch headers. An append does not write it;
+// the next sync does, before the recovery point advances. Recovery verifies the file against the
+// batches, and rebuilds it if they disagree.
 type epochList struct {
 	starts []files.EpochStart // epochs with records, ascending
 	// The current leader epoch (-1 for none) and its start; it may have no records yet.
@@ -24,7 +24,7 @@ type epochList struct {
 	last    int32 // epoch of the last batch, -1 for none; known even before the log is loaded
 }
 
-// EpochEnd says where a leader epoch ends in a log.
+// EpochEnd is a leader epoch and its end offset in a log.
 type EpochEnd struct {
 	Epoch int32
 	End   int64
@@ -192,8 +192,8 @@ func epochsMatch(es []files.EpochStart, segs []*segment, start int64, lastEpoch 
 	return true, nil
 }
 
-// epochsFromHeaders reads the epochs from every batch: the last resort when the epoch file is missing or damaged
-// (KAFKA-16541).
+// epochsFromHeaders reads the epochs from every batch header. That is the last resort when the
+// epoch file is missing or corrupt (KAFKA-16541).
 func epochsFromHeaders(segs []*segment, from int64) ([]files.EpochStart, error) {
 	e := &epochList{current: files.EpochStart{Epoch: -1}, last: -1}
 	err := walk(segs, from, math.MaxInt64, func(w *visitedBatch) error {
@@ -203,15 +203,18 @@ func epochsFromHeaders(segs []*segment, from int64) ([]files.EpochStart, error) 
 	return e.starts, err
 }
 
-// suspectEpochFile is an empty file in a partition's directory. It says that the leader epoch of the log's last batch was
-// higher than any that the cluster had assigned. Loading the log removes it.
+// suspectEpochFile is an empty file in a partition's directory. It records that the leader epoch of
+// the log's last batch was higher than any that the cluster had assigned. Loading the log removes
+// it.
 const suspectEpochFile = "karst.disputed-epoch"
 
-// EpochAheadError says that a log has a leader epoch which the metadata has never given out.
+// EpochAheadError indicates that a log has a leader epoch that the cluster's metadata has never
+// assigned.
 type EpochAheadError struct {
 	Last, Newest int32 // the epochs of the last batch and of the partition
-	// Corruption is a *CorruptError if only the last batch has such an epoch. No checksum covers that
-	// field, so it may have rotted. Otherwise Corruption is nil, and a repair would not help.
+	// Corruption is a *CorruptError if only the last batch has such an epoch. No checksum covers
+	// that field, so bit rot may have changed it. Otherwise Corruption is nil, and a repair would
+	// not help.
 	Corruption error
 }
 
@@ -223,12 +226,13 @@ func (e *EpochAheadError) Error() string {
 		"to fix this, run kctl cluster recover", e.Last, e.Newest)
 }
 
-// Unwrap returns Corruption.
+// Unwrap returns e.Corruption.
 func (e *EpochAheadError) Unwrap() error { return e.Corruption }
 
-// ReportEpochAhead returns an *EpochAheadError for a log whose last leader epoch lies above newest, the
-// partition's current epoch, or the error that kept it from reading the log. If that may be damage,
-// it creates suspectEpochFile, so that the offline verification and repair see it too.
+// ReportEpochAhead is called for a log whose last leader epoch is above newest, the partition's
+// current epoch. It returns an *EpochAheadError, or the error that prevented reading the log. If
+// the cause may be corruption, it creates suspectEpochFile, so that the offline verification and
+// repair detect it too.
 func (l *Log) ReportEpochAhead(newest int32) error {
 	if err := l.Load(); err != nil {
 		return err

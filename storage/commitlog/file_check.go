@@ -8,11 +8,12 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// CheckFiles fails the log as damaged if somebody has removed, replaced or shortened one of its
-// segments. Appends and syncs do not notice that, because they go to a file that is open.
+// CheckFiles fails the log as corrupt if another program has removed, replaced or shortened one of
+// its segments. Appends and syncs do not notice that, because they use a file that is already open.
 //
-// It costs one stat for each segment. It first looks without a lock, so it may see a change that
-// the log itself is making. Only a second look counts, which excludes such changes.
+// It costs one stat for each segment. The first check takes no lock, so it may see a change that
+// the log itself is making. A difference counts only if a second check, under the locks that
+// exclude such changes, confirms it.
 func (l *Log) CheckFiles() {
 	if l.Err() == nil && l.findMissingFiles() != nil {
 		l.syncing.Lock()
@@ -26,7 +27,8 @@ func (l *Log) CheckFiles() {
 	l.health.reportOffline()
 }
 
-// FilesMissing reports whether the log has failed because its files were taken away.
+// FilesMissing reports whether the log has failed because its files were removed, replaced or
+// shortened.
 func (l *Log) FilesMissing() bool {
 	f := l.health.failed.Load()
 	return f != nil && f.filesMissing
@@ -36,14 +38,14 @@ func errFilesMissing(path, how string) *files.CorruptError {
 	return &files.CorruptError{Path: path, Pos: -1, Reason: "it was " + how + " while the broker was running"}
 }
 
-// findMissingFiles returns the first difference between the log and its files. An error of the disk is
-// not its business.
+// findMissingFiles returns the first difference between the log and its files. It ignores I/O
+// errors.
 func (s *state) findMissingFiles() *files.CorruptError {
 	if !s.segments.loaded() {
 		return s.findMissingFilesBySize()
 	}
 	for _, seg := range s.segments.all() {
-		size := seg.size.Load() // before the stat, because appends go on
+		size := seg.size.Load() // before the stat, because appends continue
 		info, err := seg.dir.fs.Stat(seg.path)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):

@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// A reader of many partitions that holds on to what it got leaves files for others, and gets the rest later.
+// A reader that holds slices of many partitions leaves some file cache entries to others, and gets
+// its remaining partitions later.
 func TestReadersCannotExhaustFileCache(t *testing.T) {
 	cache := NewFileCache(16)
 	disk := fixture.NewDisk(1)
@@ -42,7 +43,7 @@ func TestReadersCannotExhaustFileCache(t *testing.T) {
 		if len(held) == 0 || round > 10 {
 			t.Fatalf("round %d: %d of %d logs could not be read", round, len(rest), len(left))
 		}
-		mustAppend(t, logs[0], fixture.Spec{Size: 100}) // there is a file for a writer
+		mustAppend(t, logs[0], fixture.Spec{Size: 100}) // a writer can still open a file
 		for i := range held {
 			held[i].Release()
 		}
@@ -56,8 +57,9 @@ func TestReadersCannotExhaustFileCache(t *testing.T) {
 	}
 }
 
-// A sync for which a file cannot be opened, as too many are open, has not failed: nothing was asked of the disk. It says
-// so, counts as not done, and the next one does it.
+// A sync that cannot open a file because the process is out of descriptors is not a disk failure,
+// since no I/O was attempted. It returns an error, the log stays unsynced, and the next sync
+// completes the work.
 func TestSyncIsRetriedAfterRunningOutOfDescriptors(t *testing.T) {
 	failed := 0
 	for n := 1; ; n++ {
@@ -97,7 +99,8 @@ func TestSyncIsRetriedAfterRunningOutOfDescriptors(t *testing.T) {
 	}
 }
 
-// Retention for which there is no descriptor is not the disk's failure: it is made up for at the next look.
+// Running out of descriptors during retention is not a disk failure. The next run of retention
+// completes the work.
 func TestRetentionIsRetriedAfterRunningOutOfDescriptors(t *testing.T) {
 	failed := 0
 	for n := 1; ; n++ {

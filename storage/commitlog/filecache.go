@@ -15,11 +15,12 @@ import (
 // nobody wait. It closes files without unsynced writes first. Any other file is synced before it is
 // closed, because a write-back error would be lost with the descriptor.
 type FileCache struct {
-	Evictions PageCacheEvictions // turns evictions from the kernel's page cache on, and counts them
+	Evictions PageCacheEvictions // enables and counts evictions from the kernel's page cache
 
-	lastTailRead atomic.Int64 // wall clock, ms, of the last read at the end of a log; see Replay
+	lastTailRead atomic.Int64 // wall clock, ms, of the last read at the end of a log; see ReplayLimit
 
-	// indexes holds the index mappings. It is this cache, unless that allows over maxIndexMappings.
+	// indexes holds the index mappings. It is this cache itself, unless its limit exceeds
+	// maxIndexMappings.
 	indexes *FileCache
 
 	max   atomic.Int64
@@ -31,7 +32,7 @@ type FileCache struct {
 		ring          []evictable
 		hand          int
 		pending       int // number of entries that are reserved and not added yet
-		shortSearches int // number of coming evictions that make only a short search
+		shortSearches int // number of upcoming evictions that search only shortSearch entries
 	}
 }
 
@@ -50,7 +51,7 @@ func NewFileCache(maxOpen int) *FileCache {
 	return c
 }
 
-// SetMax changes the limit. If it falls, the idle files above it are closed at once.
+// SetMax changes the limit. If the limit decreases, the idle files above it are closed immediately.
 func (c *FileCache) SetMax(maxOpen int) {
 	if n := int64(max(maxOpen, 8)); c.max.Swap(n) > n {
 		c.makeRoom()
@@ -72,7 +73,7 @@ func (c *FileCache) OpenCount() (n int) {
 // leave the rest for writes and syncs.
 func (c *FileCache) nearLimit() bool { return c.used.Load()*4 >= c.max.Load()*3 }
 
-// evictable is what the cache needs to know of a resource, whatever its type.
+// evictable is the cache's view of a resource of any type.
 type evictable interface {
 	// canEvict reports whether the resource has been idle since the cache's clock algorithm last
 	// visited it, and clears its recently-used bit.
@@ -109,9 +110,9 @@ func (c *FileCache) reserve() {
 	c.mu.Unlock()
 }
 
-// shortSearch is how many entries an eviction visits for one without unsynced writes, after a search
-// of the whole ring has found none. Otherwise each append would visit all open files just when the
-// syncs are behind.
+// shortSearch is how many entries an eviction examines to find one without unsynced writes, after a
+// search of the whole ring has found none. Without this bound, each append would visit all open
+// files just when the syncs are falling behind.
 const shortSearch = 64
 
 // takeIdleResource takes an idle resource out of the ring, if possible one without unsynced writes.
@@ -200,8 +201,8 @@ func (c *FileCache) dropLocked(v evictable) {
 	v.setCacheIndex(-1)
 }
 
-// errRetired says that a segment is no longer part of the log: it was truncated, compacted, moved
-// or deleted. The caller retries with the current list of segments.
+// errRetired indicates that a segment is no longer part of the log: it was truncated, compacted,
+// moved or deleted. The caller retries with the current list of segments.
 var errRetired = errors.New("the log segment was replaced or deleted while in use")
 
 // retiredBit is set in resource.state once it may not be acquired any more.
@@ -212,7 +213,7 @@ type resource[T io.Closer] struct {
 	cache       *FileCache
 	open        func() (T, error)
 	dirty       func() bool // reports unsynced writes, for which the cache closes other files first; may be nil
-	beforeEvict func(T)     // called before an eviction closes it; nil: nothing to do
+	beforeEvict func(T)     // called before an eviction closes the resource; may be nil
 
 	// state is 0 while the resource is closed, and 1+n while it is open and has n users. Once it is
 	// retired, state is retiredBit+n.
@@ -298,7 +299,7 @@ func (r *resource[T]) release() {
 }
 
 // retire makes later calls of acquire fail, and reports whether the resource is idle. An idle
-// resource is closed at once, and one in use is closed by its last user.
+// resource is closed immediately, and one in use is closed by its last user.
 func (r *resource[T]) retire() (idle bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -9,10 +9,10 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Err returns the error with which a failed or closed log refuses every call, or nil.
+// Err returns the error with which a failed or closed log rejects every call, or nil.
 func (l *Log) Err() error { return l.health.check() }
 
-// health holds the error after which a log refuses all calls, and decides which I/O errors are that
+// health holds the error after which a log rejects all calls, and decides which I/O errors are that
 // serious.
 type health struct {
 	failed atomic.Pointer[failure]
@@ -21,12 +21,12 @@ type health struct {
 
 func (h *health) dir() *partitionDir { return h.state.dir() }
 
-// failure is why a log refuses all calls: damage, a failed sync, or Close.
+// failure is the reason why a log rejects all calls: corruption, a failed sync, or Close.
 type failure struct {
 	err          error
-	offline      bool        // the directory is at fault: call Options.OnOffline
-	filesMissing bool        // files were taken away: call Options.OnCorruption
-	reported     atomic.Bool // that call was made
+	offline      bool        // the log directory has failed: call Options.OnOffline
+	filesMissing bool        // files have disappeared: call Options.OnCorruption
+	reported     atomic.Bool // the callback was called
 }
 
 // check returns an error if the log has failed or is closed.
@@ -45,7 +45,7 @@ func (h *health) rejectAllCalls(err error) { h.failed.CompareAndSwap(nil, &failu
 func (h *health) fail(err error) error {
 	already, ok := errors.AsType[*files.OfflineError](err) // the log directory may be offline already
 	if !ok {
-		if errors.Is(err, fs.ErrNotExist) { // no fault of the disk, so its other logs go on
+		if errors.Is(err, fs.ErrNotExist) { // not a disk failure, so the disk's other logs stay online
 			h.failFilesMissing(errFilesMissing(h.dir().path, "completely or partly removed"))
 		}
 		already = &files.OfflineError{Dir: h.dir().path, Err: err}
@@ -54,13 +54,14 @@ func (h *health) fail(err error) error {
 	return h.check()
 }
 
-// failFilesMissing makes the log refuse all calls as damaged. The caller must call reportOffline too.
+// failFilesMissing makes all later calls on the log fail with a corruption error. The caller must
+// also call reportOffline.
 func (h *health) failFilesMissing(bad *files.CorruptError) {
 	h.failed.CompareAndSwap(nil, &failure{err: bad, filesMissing: true})
 }
 
-// reportOffline calls Options.OnOffline if fail has recorded an I/O error, or Options.OnCorruption if
-// files have vanished. It does so at most once.
+// reportOffline calls Options.OnOffline if fail has recorded an I/O error, or Options.OnCorruption
+// if files have disappeared. It does so at most once.
 func (h *health) reportOffline() {
 	f := h.failed.Load()
 	if f == nil || !f.offline && !f.filesMissing || f.reported.Swap(true) {
@@ -85,8 +86,8 @@ func (h *health) writeFailed(err error) error {
 	return fmt.Errorf("append to %s: %w", h.dir().path, err)
 }
 
-// syncDirFailed handles the result of a sync. An error takes the log offline, unless the cause is a
-// lack of file descriptors.
+// syncDirFailed handles the result of a sync. An error takes the log offline, unless the process
+// has run out of file descriptors.
 func (h *health) syncDirFailed(err error) error {
 	if err == nil || files.IsOutOfDescriptors(err) {
 		return err

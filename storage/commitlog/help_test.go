@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// small has tiny limits, so that few batches show every edge.
+// small has tiny limits, so that a few batches reach every edge case.
 func small() Config {
 	c := DefaultConfig()
 	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionAge = 4096, 200, -1
@@ -64,7 +64,8 @@ func firstBatch(p []byte) (b batch.Batch, rest []byte, ok bool) {
 	return b, rest, err == nil
 }
 
-// Aborted is AbortedTxns for tests in which it cannot fail: an error shows as a log that refuses everything.
+// Aborted is AbortedTxns for tests in which it cannot fail. An error makes the log reject all later
+// calls.
 func (l *Log) Aborted(from, before int64) []files.AbortedTxn {
 	all, err := l.AbortedTxns(from, before)
 	if err != nil {

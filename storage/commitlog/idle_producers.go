@@ -8,8 +8,9 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// IdleProducers is the producers of a log that may be forgotten; see producer.State.DropIdle. Its
-// methods do not load the log, and call their functions under the append lock.
+// IdleProducers gives access to the producers of a log that may be dropped; see
+// producer.State.DropIdle. Its methods do not load the log, and call their function arguments under
+// the append lock.
 type IdleProducers struct{ l *Log }
 
 // IdleProducerSet returns the idle producers of a log.
@@ -20,15 +21,17 @@ func (p IdleProducers) Each(visit func(id, wroteMs int64)) {
 	p.Drop(func(id, wroteMs int64) bool { visit(id, wroteMs); return false })
 }
 
-// Drop forgets the chosen producers, also beyond a restart, and returns their number.
+// Drop removes the state of the chosen producers, and returns their number. It writes a snapshot,
+// so that a restart does not restore them.
 func (p IdleProducers) Drop(chosen func(id, wroteMs int64) bool) int {
 	return p.drop(1, func(ps *producer.State, keepBelow int64) int { return ps.DropIdle(keepBelow, chosen) })
 }
 
-// DroppedBelow is producer.Txns.DroppedBelow. It takes no lock.
+// DroppedBelow returns producer.Txns.DroppedBelow. It takes no lock.
 func (p IdleProducers) DroppedBelow() int64 { return p.l.txns.Load().DroppedBelow() }
 
-// DropBelow is producer.State.DropIdleBelow, once there are enough producers to be worth a snapshot.
+// DropBelow calls producer.State.DropIdleBelow, if the log has enough producers to justify writing
+// a snapshot.
 func (p IdleProducers) DropBelow(offset int64) {
 	const enough = 100
 	p.drop(enough, func(ps *producer.State, keepBelow int64) int { return ps.DropIdleBelow(offset, keepBelow) })
@@ -48,8 +51,8 @@ func (p IdleProducers) drop(least int, from func(ps *producer.State, keepBelow i
 	return n
 }
 
-// snapshotProducers writes a snapshot at the log's end. If that fails, a crash only makes producers last
-// longer, so it is only logged.
+// snapshotProducers writes a producer snapshot at the log end, to save the producers' write times.
+// A failure is only logged, because without the snapshot a crash merely delays their expiration.
 func (w *writer) snapshotProducers() {
 	w.syncing.Lock()
 	defer w.syncing.Unlock()
@@ -61,8 +64,9 @@ func (w *writer) snapshotProducers() {
 	}
 }
 
-// writeSnapshotAtEnd keeps one earlier snapshot in the active segment, because a power cut may take
-// the new one. It writes under the append lock, since a roll could write the same file.
+// writeSnapshotAtEnd writes a producer snapshot at the log end. It keeps one earlier snapshot of
+// the active segment, because a power loss may discard the new one. It writes under the append
+// lock, because a roll could write the same file.
 func (w *writer) writeSnapshotAtEnd() error {
 	names, err := w.dir().names()
 	if err != nil {
@@ -72,7 +76,7 @@ func (w *writer) writeSnapshotAtEnd() error {
 	defer w.mu.Unlock()
 	active, end := w.segments.active(), w.end.Load()
 	write := files.WriteUnsynced
-	if end == active.base { // the batches that this snapshot stands for may be gone
+	if end == active.base { // the batches that this snapshot covers may have been deleted
 		write = vfs.WriteAtomic
 	}
 	if err := write(w.fs(), w.dir().snapshotPath(end), producer.EncodeSnapshotWithTimes(w.mu.producers)); err != nil {
@@ -81,25 +85,27 @@ func (w *writer) writeSnapshotAtEnd() error {
 	w.mu.snapshotAt, w.mu.snapshotSize = end, active.size.Load()
 	earlier := slices.DeleteFunc(snapshotsIn(names), func(at int64) bool { return at <= active.base || at >= end })
 	for _, at := range earlier[:max(0, len(earlier)-1)] {
-		_ = w.fs().Remove(w.dir().snapshotPath(at)) // at the latest it goes with its segment
+		_ = w.fs().Remove(w.dir().snapshotPath(at)) // otherwise it is deleted with its segment
 	}
 	return nil
 }
 
-// laterState is the producer state of a log at an offset, from which a replay of the batches below
-// that offset takes the producers' ages. The zero value is none.
+// laterState is the producer state of a log at a later offset. A replay of the batches below that
+// offset takes the producers' last write times from it. The zero value means that there is no such
+// state.
 type laterState struct {
 	*producer.State
 	at int64
 }
 
-// laterSnapshot returns the newest snapshot with ages above an offset.
+// laterSnapshot returns the newest snapshot above an offset that includes the producers' write
+// times.
 func (d *partitionDir) laterSnapshot(segs []*segment, snapshots []int64, above int64) laterState {
 	for _, at := range slices.Backward(snapshots) {
 		if at <= above {
 			break
 		}
-		p, _ := files.ReadIfExists(d.fs, d.snapshotPath(at)) // an unreadable one counts as damaged
+		p, _ := files.ReadIfExists(d.fs, d.snapshotPath(at)) // an unreadable snapshot is skipped like a corrupt one
 		if ps, _, ok := producer.DecodeSnapshot(p, DefaultMaxProducers); ok && ps.HasWriteTimes(epochBefore(segs, at)) {
 			ps.FillWriteTimes(0, d.log.o.Wall().UnixMilli())
 			return laterState{ps, at}

@@ -10,12 +10,14 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// A log's mark is the name of an empty file, like a gapMark. So it needs no room, and a start finds
-// it in the listing that it reads anyway.
+// A log's mark records that the log may be incomplete; see incomplete.Mark. Like a gapMark, it is stored
+// as the name of an empty file. So it needs no disk space, and at startup it is found in the
+// directory listing that is read anyway.
 
 var noMark incomplete.Mark // shared by all logs without a mark
 
-// Mark returns what is known about records that the log lacks. It does not load the log.
+// Mark returns what is known about records that may be missing from the log. It does not load the
+// log.
 func (l *Log) Mark() incomplete.Mark {
 	if m := l.mark.Load(); m != nil {
 		return *m

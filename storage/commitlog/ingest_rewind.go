@@ -1,17 +1,19 @@
 package commitlog
 
-// Rewind asks to truncate a log once. It has the fields of metadata.Rewind.
+// Rewind is a one-time truncation of an ingesting partition, after which it ingests the records
+// again. It has the fields of metadata.Rewind.
 type Rewind struct {
 	Epoch, Previous int32
 	To              int64
 }
 
-// Rewind carries out a metadata.Rewind: it truncates the log at r.To, at most once for each
-// r.Epoch. It empties the log instead if the log has also missed the previous rewind, or if
-// compaction has dropped records in favour of records above r.To. The caller must have passed
-// current to SetEpoch. Unless it has seen the rewind happen, it must ask RewindUnconfirmed first.
+// Rewind applies a metadata.Rewind: it truncates the log at r.To, at most once for each r.Epoch. It
+// empties the log instead if the log has also missed the previous rewind, or if compaction has
+// dropped records that were superseded by records above r.To. The caller must have passed current
+// to SetEpoch. Unless the caller has observed the rewind being issued, it must call
+// RewindUnconfirmed first.
 //
-// It returns where the log ended before, or -1 if it has dropped nothing.
+// It returns the previous log end offset, or -1 if it has removed nothing.
 func (l *Log) Rewind(current int32, r Rewind) (before int64, err error) {
 	if due, err := l.rewindDue(r); !due {
 		return -1, err
@@ -32,8 +34,8 @@ func (l *Log) Rewind(current int32, r Rewind) (before int64, err error) {
 	return before, l.raiseRewoundMark(r.Epoch)
 }
 
-// RewindUnconfirmed reports whether Rewind would drop records only because the log has no mark of any
-// rewind. The log may then have carried out r, and have lost the file that said so.
+// RewindUnconfirmed reports whether Rewind would remove records only because the log has no mark of
+// any rewind. The log may then have applied r already, and lost the file that recorded this.
 func (l *Log) RewindUnconfirmed(r Rewind) (bool, error) {
 	if due, err := l.rewindDue(r); !due {
 		return false, err
@@ -52,8 +54,8 @@ func (l *Log) MarkRewound(epoch int32) error {
 	return l.raiseRewoundMark(epoch)
 }
 
-// rewindDue reports whether nothing shows that the log has carried out r. It loads the log only if
-// neither the last batch nor a file name shows that.
+// rewindDue reports whether there is no evidence that the log has applied r. It loads the log only
+// if neither the last batch nor a file name provides such evidence.
 func (l *Log) rewindDue(r Rewind) (bool, error) {
 	if l.isPastRewind(r.Epoch) || l.hasRewoundFile(r.Epoch) {
 		return false, nil

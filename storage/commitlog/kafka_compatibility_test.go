@@ -28,8 +28,8 @@ func openKafka(t *testing.T, fs vfs.FS, name string, change ...func(*Options)) *
 	return l
 }
 
-// A directory that Apache Kafka wrote opens after its clean stop and after a crash, with nothing lost or changed, and its
-// indexes, epochs and snapshots are right as they are.
+// A directory that Apache Kafka wrote can be opened after a clean shutdown and after a crash, with
+// nothing lost or changed. Its indexes, epochs and snapshots need no rebuild.
 func TestOpensLogsWrittenByKafka(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		disk := fixture.NewDisk(1)
@@ -121,7 +121,7 @@ func TestOpensFilesPreallocatedByKafka(t *testing.T) {
 	}
 }
 
-// The index bytes are Kafka's: made anew from Kafka's log they are the same.
+// Indexes that are rebuilt from Kafka's log are byte for byte the same as Kafka's.
 func TestIndexFilesMatchKafka(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	fixture.UnpackKafkaDir(t, disk, "/kafka")
@@ -130,7 +130,7 @@ func TestIndexFilesMatchKafka(t *testing.T) {
 	for _, d := range dirs {
 		stem := path.Join("/kafka", d.Name(), files.SegmentName(0))
 		if !d.IsDir() || strings.HasPrefix(d.Name(), "compacted") || strings.HasPrefix(d.Name(), "__cluster") {
-			continue // what was there before is not there any more; the controller's log is written in other steps
+			continue // earlier records were removed, or it is the controller's log, which is written differently
 		}
 		want := map[string][]byte{}
 		for _, suffix := range []string{files.SuffixIndex, files.SuffixTime} {
@@ -157,7 +157,8 @@ func TestIndexFilesMatchKafka(t *testing.T) {
 	}
 }
 
-// Transactions, and what a snapshot of Kafka's lacks: the batches before the last one.
+// The test covers transactions, and what is missing from Kafka's snapshots: the batches before a
+// producer's last one.
 func TestKafkaSnapshotIsBackfilledFromLog(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	fixture.UnpackKafkaDir(t, disk, "/kafka")
@@ -253,7 +254,7 @@ func TestEndOffsetForEpoch(t *testing.T) {
 			t.Errorf("epoch %d: %+v, want %+v", tt.epoch, got, tt.want)
 		}
 	}
-	if err := l.SetEpoch(5); err != nil { // a leadership without data yet
+	if err := l.SetEpoch(5); err != nil { // an epoch without records yet
 		t.Fatal(err)
 	}
 	if a, b := l.EndOffsetForEpoch(5), l.EndOffsetForEpoch(4); a != (EpochEnd{5, 20}) || b != (EpochEnd{3, 20}) || l.LastEpoch() != 3 {
@@ -265,7 +266,7 @@ func TestEndOffsetForEpoch(t *testing.T) {
 	if err := l.SetEpoch(4); err == nil {
 		t.Error("older leadership")
 	}
-	if err := l.TruncateTo(fixture.AnyEpoch, 20); err != nil { // cuts no batch
+	if err := l.TruncateTo(fixture.AnyEpoch, 20); err != nil { // removes no batch
 		t.Fatal(err)
 	}
 	if err := l.TruncateTo(fixture.AnyEpoch, 10); err != nil || l.EndOffsetForEpoch(3) != (EpochEnd{1, 10}) || l.EndOffsetForEpoch(1) != (EpochEnd{1, 10}) {

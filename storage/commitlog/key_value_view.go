@@ -10,19 +10,20 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// KeyValueView is a compacted log seen as a key-value table: the last value of each key, as a consumer at
-// read_committed would get it. It serves to compare replicas. They compact at different times, so
-// their bytes differ and a Sum of their batches cannot be compared, but their tables must be equal.
+// KeyValueView presents a compacted log as a key-value table: the last value of each key, as a
+// read_committed consumer would see it. It is used to compare replicas. They compact at different
+// times, so their bytes differ and a RangeChecksum of their batches cannot be compared, but their
+// views must be equal.
 //
-// A Table is a snapshot of one moment. It holds its segments' files open, so compaction and
-// retention go on while it is read. Its checksum does not depend on the order of the keys. If the
-// keys do not fit into memory, the caller divides them by their hash (KeyValuePart) and sums one
-// part.
+// A view is a point-in-time snapshot. It holds its segments' files open, so compaction and
+// retention continue while it is read. Its checksum does not depend on the order of the keys. If
+// the keys do not fit into memory, the caller divides them by hash (KeyValuePart) and computes the
+// checksum of one part.
 type KeyValueView struct {
 	CommitState
 	Start int64
-	// CompactedBelow is the lowest offset at which a range to be summed may end. Compaction may have
-	// dropped a record in favour of any later record below that offset.
+	// CompactedBelow is the lowest offset at which a checksummed range may end. Compaction may have
+	// dropped a record because any later record below that offset superseded it.
 	CompactedBelow int64
 
 	segs    []*segment
@@ -30,22 +31,22 @@ type KeyValueView struct {
 	aborted []files.TxnEntry
 }
 
-// CommitState is how far a log's records are committed and decided. The fields are read in this order:
-// Stable, HighWatermark, FirstUnstable.
+// CommitState describes how far a log's records are committed and their transactions decided. The
+// fields are read in this order: Stable, HighWatermark, FirstUnstable.
 type CommitState struct {
 	Stable, HighWatermark int64
 	FirstUnstable         int64 // the first offset of the oldest undecided transaction; -1 for none
 }
 
-// CurrentCommitState returns a log's current progress.
+// CurrentCommitState returns the log's CommitState.
 func CurrentCommitState(l *Log) CommitState {
 	stable := l.StableOffset()
 	hw := l.HighWatermark()
 	return CommitState{Stable: stable, HighWatermark: hw, FirstUnstable: l.txns.Load().FirstUnstableOffset()}
 }
 
-// maxViewFiles limits the files that a KeyValueView holds open. Sum fails if a segment beyond those is
-// replaced meanwhile.
+// maxViewFiles limits the files that a KeyValueView holds open. Checksum fails if a segment beyond
+// those is replaced meanwhile.
 const maxViewFiles = 256
 
 // OpenKeyValueView takes a snapshot of a log as a KeyValueView. The caller closes it.
@@ -91,8 +92,9 @@ type KeyValuePart struct {
 	Part, Parts uint32
 }
 
-// CountParts reads the log once, and returns into how many parts its keys must be divided for each to
-// fit into maxBytes with room to spare. It takes every record for a key. Errors are as in Sum.
+// CountParts reads the log once, and returns into how many parts its keys must be divided for each
+// to fit comfortably into maxBytes. It assumes that every record has a distinct key. Errors are as
+// in Checksum.
 func (t *KeyValueView) CountParts(maxBytes int64, throttle func(bytes int64) error) (uint32, error) {
 	var records int64
 	for i := segmentOf(t.segs, t.Start); i < len(t.segs); i++ {
@@ -107,18 +109,19 @@ func (t *KeyValueView) CountParts(maxBytes int64, throttle func(bytes int64) err
 	return uint32(1 + records/max(1, maxBytes/keySlotBytes*3/4)), nil
 }
 
-// KeyValueChecksum is a checksum of a table's keys, and of each key's last offset and value. It leaves out
-// keys whose last record is a tombstone.
+// KeyValueChecksum is a checksum of a view's keys, and of each key's last offset and value. It
+// leaves out keys whose last record is a tombstone.
 type KeyValueChecksum struct {
 	Hash uint64
 	Keys int64
-	// TooLarge says that the part's keys do not fit into the memory that was given. Nothing else is set.
+	// TooLarge indicates that the part's keys do not fit into the given memory. No other field is
+	// then set.
 	TooLarge bool
 }
 
-// Checksum reads the log once and returns the checksum of part p, using at most maxBytes of memory for
-// keys. p must lie between Start and Stable, and must not end below CompactedBelow. throttle is called
-// with the size of each batch.
+// Checksum reads the log once and returns the checksum of part p, using at most maxBytes of memory
+// for keys. p must lie between Start and Stable, and must not end below CompactedBelow. throttle is
+// called with the size of each batch.
 //
 // Errors: ErrSegmentReplaced, *files.CorruptError, I/O errors and those of ctx and throttle.
 func (t *KeyValueView) Checksum(ctx context.Context, p KeyValuePart, maxBytes int64, throttle func(bytes int64) error,
@@ -183,8 +186,8 @@ func (t *KeyValueView) batches(i int, end int64, visit func(batch.Batch) error) 
 	}
 }
 
-// deletedKey is the value of a tombstone in a KeyValueView's key map. For any other record, the map has a
-// positive checksum of the record's offset and value.
+// deletedKey is the value of a tombstone in the key map of a KeyValueView. For any other record,
+// the map has a positive checksum of the record's offset and value.
 const deletedKey = 0
 
 func addToView(keys *keyMap, b batch.Batch, p KeyValuePart) error {

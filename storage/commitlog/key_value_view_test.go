@@ -27,7 +27,8 @@ func viewChecksum(t *testing.T, table *KeyValueView, p KeyValuePart, maxBytes in
 	return sum
 }
 
-// keyValueLog writes five live keys, a deleted one and one of an aborted transaction, unless told otherwise.
+// keyValueLog writes five live keys, a deleted key and a key of an aborted transaction. The
+// arguments vary that history.
 func keyValueLog(t *testing.T, deletion, last string, commit bool) *Log {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	for i := range 200 {

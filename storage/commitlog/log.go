@@ -38,13 +38,13 @@ type Log struct {
 // SetConfig replaces the settings.
 func (l *Log) SetConfig(c Config) {
 	old := l.config.Swap(l.o.Configs.get(c))
-	// Run retention at once if the disk is full and the archive has grown. After an outage of the
-	// object store, producers should not have to wait for the next periodic run of retention.
-	// A restore waits for the space too.
+	// Run retention immediately if the disk is full and the archive has grown. After an outage of
+	// the object store, producers should not have to wait for the next periodic run of retention. A
+	// restore waits for the space too.
 	grown := c.Archive.Tiered && c.Archive.End > old.Archive.End
 	d := l.dir()
 	awaited := grown && (c.Archive.Restoring || d.space.Full())
-	// So does a user who shortens the retention to relieve a disk.
+	// Also run it immediately when a user shortens the retention to free disk space.
 	shorter := isBelow(c.RetentionBytes, old.RetentionBytes) || isBelow(int64(c.RetentionAge), int64(old.RetentionAge))
 	if (awaited || shorter && d.space.NearlyFull()) && d.retentionDue != nil {
 		d.retentionDue(l)
@@ -72,7 +72,8 @@ func (l *Log) Start() int64 { return l.start.Load() }
 // End is one past the last offset.
 func (l *Log) End() int64 { return l.end.Load() }
 
-// SyncedEnd is the end of the records that survive a power cut, in the segments or in the journal.
+// SyncedEnd is the end offset of the records that would survive a power loss, because they are
+// synced in the segments or in the journal.
 func (l *Log) SyncedEnd() int64 { return l.durable.Load() }
 
 // RecoveryPoint is the end of the records that are synced in the segments. After a crash the log is
@@ -125,7 +126,8 @@ func (l *Log) ShutdownState() ShutdownState {
 	}
 }
 
-// Checkpoint is what a log directory may record about an open log.
+// Checkpoint holds the values of an open log that its log directory may write to the checkpoint
+// files.
 type Checkpoint struct {
 	RecoveryPoint, HighWatermark, Start, Cleaned int64
 	GapsTracked                                  bool // see Options.GapsTracked
@@ -139,7 +141,7 @@ func (l *Log) Checkpoint() Checkpoint {
 	return Checkpoint{
 		RecoveryPoint: min(limit, l.RecoveryPoint()),
 		HighWatermark: min(limit, l.HighWatermark(), l.End()),
-		Start:         min(limit, l.Start(), l.SyncedEnd()), // recovery ignores a start beyond the end
+		Start:         min(limit, l.Start(), l.SyncedEnd()), // recovery ignores a log start offset beyond the log end
 		Cleaned:       min(limit, l.cleaned.Load()),
 		GapsTracked:   l.gaps.tracked.Load(),
 	}
@@ -172,7 +174,7 @@ func (l *Log) Segments() []SegmentInfo {
 	return infos
 }
 
-// Producers lists the producers that are remembered, by id.
+// Producers lists the producers that the log has state for, ordered by id.
 func (l *Log) Producers() []producer.Info {
 	if l.Load() != nil {
 		return nil

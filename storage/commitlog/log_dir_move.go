@@ -18,12 +18,14 @@ import (
 
 // Move copies a log to another log directory while the log is in use, and then switches it over.
 // Copy fills a temporary directory in rounds, each with the bytes that were appended during the
-// last one. Complete copies the rest under the append lock, so appends wait only for that rest and
-// for the renames. The Log stays the same object, so its users need not reopen it.
+// previous round. Complete copies the remainder under the append lock, so appends wait only for
+// that remainder and for the renames. The Log stays the same object, so its users need not reopen
+// it.
 //
-// Files are copied byte by byte, which works because the bytes of a segment never change.
-// Compaction would replace segments, so it is blocked during the move. Retention and truncation go
-// on: Complete deletes the copies of removed segments, and fails if a copied segment was replaced.
+// Files are copied byte for byte, which works because the bytes of a segment never change.
+// Compaction would replace segments, so it is blocked during the move. Retention and truncation
+// continue: Complete deletes the copies of removed segments, and fails if a copied segment was
+// replaced.
 type Move struct {
 	l        *Log
 	to       vfs.FS
@@ -31,7 +33,7 @@ type Move struct {
 	copied   map[*segment]int64
 	throttle func(n int64) error // limits the rate of the copy; nil for no limit
 
-	reads, writes *iosched.Queue // of the two disks, during Copy
+	reads, writes *iosched.Queue // I/O schedulers of the two disks, during Copy
 }
 
 // moveRounds limits the attempts to catch up with a growing log before appends are blocked.
@@ -41,8 +43,8 @@ const moveRounds = 20
 // appends wait.
 const finalCopyBytes = 1 << 20
 
-// StartMove starts to move a loaded log into the existing directory tmp. It waits for a running compaction. The caller
-// calls Copy, Complete and, in any case, Close.
+// StartMove begins to move a loaded log into the existing directory tmp. It waits for a running
+// compaction. The caller calls Copy, Complete and, in any case, Close.
 func StartMove(l *Log, to vfs.FS, tmp string) *Move {
 	l.compactor.mu.Lock()
 	return &Move{l: l, to: to, tmp: tmp, copied: map[*segment]int64{}}
@@ -53,10 +55,10 @@ func (m *Move) Close() { m.l.compactor.mu.Unlock() }
 
 // MoveHooks throttle and observe Move.Copy.
 type MoveHooks struct {
-	Throttle  func(bytes int64) error // returns when more may be copied
+	Throttle  func(bytes int64) error // blocks until more bytes may be copied
 	Throttled func() bool
 	Progress  func(lagOffsets, copiedBytes int64)
-	Queue     *iosched.Queue // of the new directory's disk; may be nil
+	Queue     *iosched.Queue // I/O scheduler of the destination disk; may be nil
 }
 
 // Copy copies the log until at most finalCopyBytes are missing or moveRounds have passed. A
@@ -64,7 +66,7 @@ type MoveHooks struct {
 // meanwhile is no error.
 func (m *Move) Copy(ctx context.Context, h MoveHooks) error {
 	m.throttle, m.reads, m.writes = h.Throttle, m.l.dir().queue, h.Queue
-	defer func() { m.throttle, m.reads, m.writes = nil, nil, nil }() // appends wait for Complete
+	defer func() { m.throttle, m.reads, m.writes = nil, nil, nil }() // appends wait for Complete, so it is not throttled
 	for i := 0; i < moveRounds || h.Throttled(); i++ {
 		h.Progress(m.lag(), m.l.Size()-m.missingBytes())
 		err := m.copyMissingBytes(ctx)
@@ -78,7 +80,7 @@ func (m *Move) Copy(ctx context.Context, h MoveHooks) error {
 	return nil
 }
 
-// copyMissingBytes copies and syncs the bytes of the log that the new directory still lacks.
+// copyMissingBytes copies and syncs the bytes of the log that are not in the new directory yet.
 func (m *Move) copyMissingBytes(ctx context.Context) error {
 	for _, s := range m.l.segments.all() {
 		if err := m.copySegment(ctx, s); err != nil {

@@ -7,32 +7,34 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// LogStartState is the start of a log as replication sees it: on whose word it has moved, and what
-// retention would still keep. Package replication compares the replicas by that.
+// LogStartState gives replication access to a log's start offset: how much of the deletion was
+// authoritative (the agreed start), and which records retention would still keep. The leader and
+// its followers use it to compare their log start offsets.
 type LogStartState struct{ l *Log }
 
-// StartState returns the front of a log.
+// StartState returns the LogStartState of a log.
 func StartState(l *Log) LogStartState { return LogStartState{l} }
 
-// SetIsLeader gives a log with Config.Replicated its role. Retention calls leads once in each run,
-// without locks.
+// SetIsLeader sets the function that reports whether a log with Config.Replicated is the leader.
+// Retention calls it once in each run, without locks.
 func (f LogStartState) SetIsLeader(isLeader func() bool) { f.l.retention.isLeader.Store(&isLeader) }
 
-// DiskRunningOut is Space.RunningOut of the log's disk.
+// DiskRunningOut returns DiskSpace.RunningOut for the log's disk.
 func (f LogStartState) DiskRunningOut() bool { return f.l.dir().space.RunningOut() }
 
-// mayRaiseStart reports whether this log's own retention may raise its start.
+// mayRaiseStart reports whether this log's own retention limits may raise its log start offset.
+// Only a leader's or an unreplicated log's may.
 func (r *retention) mayRaiseStart() bool {
 	isLeader := r.isLeader.Load()
 	return !r.config.Load().Replicated || isLeader != nil && (*isLeader)()
 }
 
-// AgreedStart returns the offset below which the records were deleted by AdvanceStart or by a leader's
-// retention. The start is higher if an earlier release, Kafka or a loss has raised it. Agreed does
-// not load the log.
+// AgreedStart returns the offset below which records were deleted by AdvanceStart or by a leader's
+// retention, so that all replicas may delete them. The log start offset is higher if an earlier
+// release, Kafka or a data loss has raised it. AgreedStart does not load the log.
 func (f LogStartState) AgreedStart() int64 { return min(f.l.Start(), f.l.gaps.agreed.get()) }
 
-// Sync makes AgreedStart survive a power cut.
+// Sync makes the agreed start offset survive a power loss.
 func (f LogStartState) Sync() error {
 	f.l.syncing.Lock() // so that a move cannot switch directories meanwhile
 	defer f.l.syncing.Unlock()
@@ -42,8 +44,8 @@ func (f LogStartState) Sync() error {
 	return f.l.dir().sync()
 }
 
-// FollowLeader raises the start and AgreedStart, each at most to the high watermark. It does not load the log
-// if both are there already.
+// FollowLeader raises the log start offset and the agreed start offset to the leader's, each at
+// most to the high watermark. It does not load the log if neither changes.
 func (f LogStartState) FollowLeader(start, agreed int64) error {
 	if agreed = min(agreed, f.l.HighWatermark()); agreed > f.AgreedStart() {
 		if err := f.l.AdvanceStart(agreed); err != nil {
@@ -62,8 +64,8 @@ func (f LogStartState) FollowLeader(start, agreed int64) error {
 	return nil
 }
 
-// DropArchived raises the start to the local start, as Archive.Dropped allows. Only a leader's is
-// agreed, since a follower may have kept fewer local records.
+// DropArchived raises the log start offset to LocalStart, as ArchiveConfig.Dropped allows. The new
+// offset counts as agreed only on a leader, because a follower may have kept fewer local records.
 func (f LogStartState) DropArchived(isLeader bool) error {
 	if err := f.l.readyToWrite(); err != nil {
 		return err
@@ -82,8 +84,9 @@ func (w *writer) dropArchived(isLeader bool) {
 	}
 }
 
-// agreeStartLocked raises the agreed start and the start. A full disk must not keep it from that,
-// and without the file the other replicas merely check the start after the next restart.
+// agreeStartLocked raises the agreed start offset and the log start offset. That must succeed on a
+// full disk, so a failure to write the gap mark is tolerated: without it, the other replicas merely
+// verify the log start offset after the next restart.
 func (w *writer) agreeStartLocked(to int64) {
 	if m := &w.gaps.agreed; to > m.get() && w.config.Load().Replicated && w.health.check() == nil {
 		if err := files.IgnoreDiskFull(m.rename(w.fs(), w.path(), to)); err != nil {
@@ -95,17 +98,19 @@ func (w *writer) agreeStartLocked(to int64) {
 }
 
 const (
-	// maxClockSkew is how long before its time another replica may have deleted a record, as clocks differ.
+	// maxClockSkew is how much too early another replica may have deleted a record, because clocks
+	// differ.
 	maxClockSkew = time.Minute
-	// maxSizeFactor is how many times larger than its own a log takes the records beyond its end to be.
+	// maxSizeFactor is used to estimate the size of the records that a log has not fetched yet:
+	// they are assumed to be this many times larger than the log's average record.
 	maxSizeFactor = 4
 )
 
-// Retains reports whether retention would keep a record from offset from up to to, however the log
-// were cut into segments. end is the end of the partition, which this log may not have reached.
+// Retains reports whether retention would keep some record in [from, to), regardless of where the
+// segment boundaries lie. end is the partition's end offset, which this log may not have reached.
 //
-// It goes by the wall clock. The clock of ApplyRetention stands still after a start, when every
-// deletion by another replica would look like a loss.
+// It uses the wall clock. The clock of ApplyRetention does not advance for a while after startup,
+// and by that clock every deletion by another replica would look like data loss.
 func (f LogStartState) Retains(from, to, end int64) (bool, error) {
 	l, c := f.l, f.l.config.Load()
 	_, rest, err := f.locate(to)
@@ -125,8 +130,9 @@ func (f LogStartState) Retains(from, to, end int64) (bool, error) {
 	return f.hasUnexpired((c.RetentionAge - min(maxClockSkew, c.RetentionAge/10)).Milliseconds(), from, to)
 }
 
-// hasUnexpired reports whether a record from offset from up to to has never been older than age, in
-// milliseconds. While a segment has a timestamp in the future, retention goes by its file's age.
+// hasUnexpired reports whether some record in [from, to) has never been older than age, in
+// milliseconds. While a segment has a timestamp in the future, retention uses the age of its file
+// instead.
 func (f LogStartState) hasUnexpired(age, from, to int64) (bool, error) {
 	l, now := f.l, f.l.o.Wall().UnixMilli()
 	for {
@@ -184,7 +190,7 @@ func (f LogStartState) SegmentStats() (ends, sizes, idleMillis []int64, err erro
 	now := f.l.o.Wall().UnixMilli()
 	for _, s := range f.l.segments.all() {
 		written, err := s.modified()
-		if err != nil { // retention may just have deleted the segment, and cannot delete it otherwise
+		if err != nil { // retention has just deleted the segment, or would fail on the same error
 			written = now
 		}
 		ends, sizes = append(ends, s.base), append(sizes, s.size.Load())

@@ -18,20 +18,20 @@ const (
 	// growthBytes is how far a mapping reaches beyond the end of its file, so that it covers later
 	// appends.
 	growthBytes = 64 << 20
-	// eagerMapBytes is the read size from which a file is mapped at once. A smaller read maps the
-	// file only if it is not the file's first read since all mappings were last retired.
+	// eagerMapBytes is the read size from which a file is mapped on its first read. A smaller read
+	// maps the file only if it is not the file's first read since all mappings were last retired.
 	eagerMapBytes = 64 << 10
 )
 
 // mappings manages the memory mappings of .log files. Fetches send records from them, so that all
-// partitions of a response leave in one system call and with one copy. A reader that gets no
+// partitions of a response are sent with one system call and one copy. A reader that gets no
 // mapping uses pread.
 //
-// Mapping every file for good would be simpler. But mapped pages count as the process's resident
+// Mapping every file permanently would be simpler. But mapped pages count as the process's resident
 // memory, and their page tables last as long as the mapping. So there are at most maxMappings, and
-// they are handed out in rounds: when readers have touched roundBytes, all mappings end, and the
-// files that are busy then get new ones. The addresses of an ended mapping stay valid until its
-// last reader releases it.
+// they are assigned in rounds: when readers have touched roundBytes, all mappings are retired, and
+// the files that are busy at that time get new ones. The addresses of a retired mapping stay valid
+// until its last reader releases it.
 type mappings struct {
 	round      atomic.Uint32
 	touched    atomic.Int64 // bytes that readers have touched since all mappings were last retired

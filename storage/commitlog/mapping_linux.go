@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mapFile maps n bytes, which may reach beyond the file's end. It refuses where addresses are
-// scarce, because the Go runtime ends the process when it gets none.
+// mapFile maps n bytes, which may extend beyond the end of the file. It fails if address space is
+// limited, because the Go runtime terminates the process when it runs out of address space.
 func mapFile(f *os.File, n int64) (b []byte, err error) {
 	var limit unix.Rlimit
 	if bits.UintSize < 64 || unix.Getrlimit(unix.RLIMIT_AS, &limit) != nil || limit.Cur != unix.RLIM_INFINITY {

@@ -56,7 +56,7 @@ func readFrom(t *testing.T, l *Log, from int64) (*Slice, []byte) {
 	return &s, content
 }
 
-// mustMap asks twice, as a small range needs.
+// mustMap requests the mapping twice, because a small range is mapped only on the second read.
 func mustMap(t *testing.T, s *Slice) []byte {
 	t.Helper()
 	s.Mapped()
@@ -66,7 +66,7 @@ func mustMap(t *testing.T, s *Slice) []byte {
 	return s.Mapped()
 }
 
-// guardedCopy is nil after a fault.
+// guardedCopy copies the mapped bytes. It returns nil after a fault.
 func guardedCopy(mapped []byte) (content []byte) {
 	_ = vfs.CatchMappingFault(func() { content = bytes.Clone(mapped) })
 	return content
@@ -138,7 +138,7 @@ func TestMappedBytesStayValidWhileSliceIsHeld(t *testing.T) {
 	}
 }
 
-// sparseFile is a segment's file of size zeros. The result makes its slices.
+// sparseFile creates a segment file of size zero bytes. The returned function creates slices of it.
 func sparseFile(t *testing.T, c *FileCache, path string, size int64, flag int) func(pos int64, n int) *Slice {
 	t.Helper()
 	file := newResource(c, func() (vfs.File, error) { return vfs.OS().OpenFile(path, flag|os.O_CREATE, 0o600) })
@@ -169,7 +169,8 @@ func TestMappingsAndTheirPagesAreBounded(t *testing.T) {
 		}
 		s.Release()
 	}
-	// A busy file gets the place of idle ones, and a client that does not read keeps no pages.
+	// A busy file takes over the mapping of idle ones, and a client that does not read its socket
+	// keeps no pages resident.
 	const size, step = 4 * roundBytes, 1 << 20
 	slice := sparseFile(t, cache, filepath.Join(dir, "busy.log"), size, os.O_RDWR)
 	mapped := 0

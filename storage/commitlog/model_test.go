@@ -18,7 +18,7 @@ import (
 // model is a log as a list of batches.
 type model struct {
 	batches []batch.Batch // all that were ever kept, deleted ones too
-	first   int64         // where the log began
+	first   int64         // the log's original start offset
 	start   int64
 	local   int64 // below it, the batches are only in the archive
 	end     int64
@@ -182,7 +182,7 @@ func (x *logMachine) Check(t *rapid.T) {
 	from := rapid.Int64Range(local, x.m.end-1).Draw(t, "from")
 	want := x.m.from(from)
 	got, err := logtest.TryReadAll(l, from, rapid.SampledFrom([]int{1, 300, 5000, 1 << 20}).Draw(t, "max"))
-	if err != nil && len(want) > 0 { // behind the last batch there may be a gap left by a copy that was cut
+	if err != nil && len(want) > 0 { // a truncation of replicated batches may have left a gap after the last batch
 		t.Fatalf("read from %d: %v", from, err)
 	}
 	if diff := cmp.Diff(logtest.BaseOffsets(want), logtest.BaseOffsets(got)); diff != "" {
@@ -203,7 +203,7 @@ func (x *logMachine) checkEpochs(t *rapid.T) {
 	}
 }
 
-// Whatever is done to a log, it has what a list of batches would have.
+// After any sequence of operations, a log has the same content as a plain list of batches.
 func TestLogEqualsItsModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		x := &logMachine{fs: fixture.NewDisk(1), now: fixture.T0, opt: with(func(c *Config) {
@@ -251,7 +251,8 @@ func TestFollowerRejectsCorruptBatchesAndStaleEpochs(t *testing.T) {
 	}
 }
 
-// A follower of a compacted topic may get a batch that lies more than 2^31 offsets behind the last one.
+// A follower of a compacted topic may receive a batch that lies more than 2^31 offsets after the
+// previous one.
 func TestLargeOffsetGapRollsSegment(t *testing.T) {
 	far := int64(1<<31 + 10)
 	mem := fixture.NewDisk(1)

@@ -10,8 +10,8 @@ import (
 )
 
 // ReadEndOffline returns the end offset of a log that is not open, and the leader epoch of its last
-// batch. It is {-1, 0} for a log without records. It changes nothing, so a torn tail is an error:
-// only recovery can tell it from damage that hides later records.
+// batch. The result is {-1, 0} for a log without records. It changes nothing, so a torn tail is an
+// error: only recovery can distinguish that from corruption that hides later records.
 func ReadEndOffline(fsys vfs.FS, dir string) (EpochEnd, error) {
 	last := EpochEnd{Epoch: -1}
 	entries, err := fsys.ReadDir(dir)

@@ -13,31 +13,32 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// gapMarks record where a log lacks offsets on purpose. Retention, compaction and copying from a
-// compacted leader all leave gaps, and by its files alone such a log looks like one that has lost a
-// segment. Accepting every gap would hide those losses.
+// gapMarks record where offsets are intentionally missing from a log. Retention, compaction and
+// replication from a compacted leader all leave gaps, and judging from its files alone such a log
+// looks like one that has lost a segment. Accepting every gap would hide those losses.
 //
 // So each kind of gap has a mark: an offset that is made durable before the gap is. A gap that no
-// mark explains is damage. Kafka and earlier versions write no marks, so the first recovery of
+// mark explains is corruption. Kafka and earlier versions write no marks, so the first recovery of
 // their logs accepts the gaps that it finds and marks them (Options.GapsTracked).
 type gapMarks struct {
 	deleted   gapMark // retention has deleted segments: the first segment may begin at this offset or below
 	archived  gapMark // like deleted, for segments that only the archive has; 0 if the log was never tiered
 	lost      gapMark // a repair has accepted the loss of the segments before the one at exactly this offset
 	compacted gapMark // a segment that begins at this offset or below may have a gap before it
-	// A batch that begins at this offset or below may have a gap before it, copied from a compacted
-	// leader.
+	// A batch that begins at this offset or below may have a gap before it, replicated from a
+	// compacted leader.
 	skipped gapMark
 	// rewound is not an offset but the leader epoch of the last Log.Rewind. It is kept here because
 	// it is stored in the same way as the marks.
 	rewound       gapMark
-	holesRepaired gapMark // likewise the leader epoch of a incomplete.LossPoint; see Holes
-	agreed        gapMark // explains no gap either; see LogStartState.AgreedStart
-	// Compaction may have dropped a record in favour of any later one below this offset. That can lie
-	// far beyond the segments that an interrupted pass has replaced, so it excuses no gap.
+	holesRepaired gapMark // also a leader epoch: that of a incomplete.LossPoint; see HoleRange
+	agreed        gapMark // not a gap either; see LogStartState.AgreedStart
+	// Compaction may have dropped a record because any later record below this offset superseded
+	// it. The offset can lie far beyond the segments that an interrupted pass has replaced, so it
+	// does not explain any gap.
 	compactionReach gapMark
 
-	tracked atomic.Bool // each intended gap in the offsets has a mark, so any other gap is damage
+	tracked atomic.Bool // each intentional offset gap has a mark, so any other gap is corruption
 }
 
 // gapMark is an offset that is stored as the name of a file in the partition's directory, so that it changes
@@ -177,23 +178,26 @@ func (m *gapMark) path(dir string, offset int64) string {
 	return filepath.Join(dir, m.kind.prefix()+strconv.FormatInt(offset, 10))
 }
 
-// A copied batch that lies far above the log's end gets a segment of its own; see rollLocked. If a
-// crash or a truncation takes the batch, that segment must go too. Otherwise the log would end at
-// the segment's base, after a gap. Only a batch brings a follower across a gap, so under such a
-// leader no follower could catch up, and with too few in-sync replicas it could not be written to.
+// A replicated or ingested batch that lies far above the log end gets a segment of its own; see
+// rollLocked. If a crash or a truncation removes the batch, that segment must be removed too.
+// Otherwise the log would end at the segment's base offset, after a gap. A follower crosses a gap
+// only by receiving a batch after it, so no follower could catch up with such a leader, and the
+// partition would have too few in-sync replicas to accept writes.
 //
-// A log that Kafka has compacted can end in a gap for good, and its end must not fall. So only a
-// segment above the offsets that the log is known to have reached is removed.
+// A log that Kafka has compacted can legitimately end in a gap, and its end offset must not
+// decrease. So an empty segment is removed only if it lies above the offsets that the log is known
+// to have reached.
 
-// endsInGap reports whether segment i, which has just been recovered, is such a segment. r.tail is
-// the end of the one before it.
+// endsInGap reports whether segment i, which has just been recovered, is an empty last segment
+// after a gap that must be removed. r.tail is the end of the previous segment.
 func (r *recovery) endsInGap(i int) bool {
 	s := r.segs[i]
 	reached, _ := r.recordedEnd()
 	return r.o.GapsTracked && i == len(r.segs)-1 && s.size.Load() == 0 && s.base > max(r.tail.next, reached)
 }
 
-// dropEmptySegment removes the last segment, after its snapshot, which alone would suggest a loss.
+// dropEmptySegment removes the last segment. It removes the segment's producer snapshot first,
+// because a snapshot without its segment would suggest data loss.
 func (r *recovery) dropEmptySegment(i int) (err error) {
 	if r.snapshots, err = r.dir.dropSnapshots(r.snapshots, r.tail.next); err != nil {
 		return err
@@ -201,7 +205,8 @@ func (r *recovery) dropEmptySegment(i int) (err error) {
 	return r.dropSegments(i)
 }
 
-// beforeGap moves a truncation that would leave such a segment to the end of the one before it.
+// beforeGap adjusts a truncation that would leave an empty segment after a gap, so that the log
+// ends with the previous segment.
 func (t *truncator) beforeGap(c truncationPoint) (truncationPoint, error) {
 	if c.size > 0 || c.index == 0 || c.to == c.end || c.end <= t.hw.Load() {
 		return c, nil

@@ -10,9 +10,10 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Open opens the log in o.Dir, or creates one that starts at o.LogStart. After a crash it reads the log from the recovery
-// point on and truncates a torn tail. Damage is a *files.CorruptError and is left untouched. With o.AtShutdown it only lists
-// the directory: if the sizes match, it opens no file until the log is used.
+// Open opens the log in o.Dir, or creates one that starts at o.LogStart. After a crash it scans the
+// log from the recovery point and truncates a torn tail. Corruption is returned as a
+// *files.CorruptError and is left untouched. With o.AtShutdown it only lists the directory: if the
+// sizes match, it opens no file until the log is used.
 func Open(o Options) (*Log, error) {
 	l := newLog(&o)
 	if o.CleanShutdown && o.AtShutdown != nil {

@@ -5,12 +5,13 @@ import (
 	"sync/atomic"
 )
 
-// A log evicts its own pages from the kernel's page cache in two cases: behind its newest records
-// (page_cache_window.go), and behind a reader that loads old records from the disk (page_cache_readers.go).
-// Leaving that to the kernel would cost more: appends would always need fresh pages, and one reader
-// of an old topic would push out the records that all others read.
+// A log evicts its own pages from the kernel's page cache in two cases: after newly written records
+// are no longer needed (page_cache_window.go), and after a reader has passed old records that it
+// loaded from the disk (page_cache_readers.go). Leaving that to the kernel would cost more: appends
+// would always need fresh pages, and one reader of an old topic would displace the records that all
+// others read.
 //
-// Both cases go through evict, which has the rule that protects records: only synced pages are
+// Both cases use evict, which enforces the rule that protects records: only synced pages are
 // evicted, and none after the log has failed. The kernel marks a page clean even if its write
 // failed, so the cache may have the only good copy.
 
@@ -18,7 +19,8 @@ import (
 // a block that an eviction covers only in part.
 const evictUnit = 2 << 20
 
-// PageCacheEvictions switches the eviction of pages on for all logs of a FileCache, and counts it.
+// PageCacheEvictions enables page cache eviction for all logs of a FileCache, and counts the
+// evicted bytes.
 type PageCacheEvictions struct {
 	Enabled               atomic.Bool
 	AfterWrite, AfterRead atomic.Int64 // bytes evicted after they were appended, and after a reader of old records passed them

@@ -21,8 +21,8 @@ const (
 	// probeDistance is how far ahead of a reader the page cache is checked. It lies beyond the
 	// kernel's read-ahead, so a page that is cached there was not loaded for this reader.
 	probeDistance = 16 << 20
-	// trailingReaderBytes is a distance in the log. If a second reader follows within that distance, the
-	// first reader evicts no pages and leaves that to the second.
+	// trailingReaderBytes is a distance in the log. If a second reader follows within that
+	// distance, the first reader evicts no pages and leaves that to the second.
 	trailingReaderBytes = 128 << 20
 )
 
@@ -35,14 +35,14 @@ const firstFollowerReader = 1 << 63
 // position would then prevent eviction until it expires.
 func FollowerReader(broker int32) uint64 { return firstFollowerReader + uint64(broker) }
 
-// readerTracker knows where the active readers of a log are, for two decisions about the page
-// cache. A Window evicts only pages that all active readers have passed. And a reader evicts behind
-// itself only the pages that it had to load from the disk, so a cached topic stays cached for the
-// next group.
+// readerTracker tracks the positions of a log's active readers, for two decisions about the page
+// cache. A CacheWindow evicts only pages that all active readers have passed. And a reader evicts,
+// once it has passed them, only the pages that it had to load from the disk, so a cached topic
+// stays cached for the next consumer group.
 //
 // Readers do not register. A read continues an earlier read with the same ReadOptions.Reader if it
-// begins within that read's bytes, so anonymous readers are told apart too. A wrong guess changes
-// only which pages are cached.
+// begins within that read's bytes, so even anonymous readers can be distinguished. A wrong guess
+// changes only which pages are cached.
 type readerTracker struct {
 	mu  sync.Mutex
 	all []trackedReader
@@ -83,10 +83,11 @@ func (ps *readerTracker) limitToSlowest(to bytePos, now time.Time) bytePos {
 	return to
 }
 
-// noteRead records that a reader reads n bytes of s from pos on, and reports whether it loads
-// records from the disk. Such a reader evicts them behind itself, or it would push out the records
-// that everybody else needs. Records that it finds in the page cache stay there. caughtUp says that
-// the read reaches the end of what this reader may read in s.
+// noteRead records that a reader reads n bytes of s from position pos, and reports whether it loads
+// records from the disk. Such a reader evicts those records once it has passed them, because they
+// would otherwise displace the records that other readers need. Records that it finds in the page
+// cache stay there. caughtUp indicates that the read reaches the end of what this reader may read
+// in s.
 func (r *reader) noteRead(reader uint64, s *segment, pos, n int64, caughtUp bool) (cold bool) {
 	cache := r.dir().cache
 	if n <= batch.HeaderSize || !cache.Evictions.Enabled.Load() { // a read of a single header does not count
@@ -124,9 +125,9 @@ func (r *reader) checkPageCache(segs []*segment, read trackedReader) (cold bool)
 	return ahead != read.at
 }
 
-// record updates the position of the reader that made a read. due says that the page cache should
-// be checked for this reader again. cold says that an earlier check found these bytes missing from
-// the cache.
+// record updates the position of the reader that made a read. due indicates that the page cache
+// should be checked for this reader again. cold indicates that an earlier check found these bytes
+// missing from the cache.
 func (ps *readerTracker) record(segs []*segment, read trackedReader) (due, cold bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

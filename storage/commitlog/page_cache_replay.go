@@ -9,12 +9,13 @@ import (
 )
 
 // A replay is a read of records that are not in the page cache, while other clients read the newest
-// records of some log. A disk that runs at full speed for the replay delays those clients, even
-// though they need no disk: by its interrupts, and in a virtual machine by the work of the host.
+// records of some log. A disk that runs at full speed for the replay delays those clients even
+// though they need no disk I/O, because of its interrupts and, in a virtual machine, the load on
+// the host.
 //
-// The log only recognizes a replay, and returns no more bytes than the caller allows. The rate
-// limit and all waiting are the caller's. While it sends a response, storage waits only for its
-// turns on the disk, because a slow response runs into the client's timeout.
+// The log only detects a replay, and returns no more bytes than the caller allows. The caller
+// implements the rate limit and does all waiting. While a response is being sent, storage waits
+// only for the I/O scheduler, because a slow response would exceed the client's timeout.
 
 // tailReadTimeout is how long reads of uncached records stay rate-limited after a client has read
 // the newest records of any log.
@@ -25,8 +26,8 @@ type ReplayLimit struct {
 	// Allowed is the most bytes that a read of uncached records gets. If it is positive, the first
 	// batch is returned whole even if it is larger.
 	Allowed int
-	// Ongoing says that the reader's last read of this log was a replay: a rate-limited read of
-	// uncached records.
+	// Ongoing indicates that the reader's last read of this log was a replay: a rate-limited read
+	// of uncached records.
 	Ongoing bool
 	// Wanted is a result: if the read is a replay, it is set to the bytes that the read would have
 	// got without the limit.

@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// pageCacheFixture is a log whose batches have 1 MiB each, so that an offset is also a position in MiB. Its
-// file system records which batches are out of the page cache.
+// pageCacheFixture is a log whose batches have 1 MiB each, so that an offset is also a position in
+// MiB. Its file system records which batches are evicted from the page cache.
 type pageCacheFixture struct {
 	*vfs.Faulty
 	t       *testing.T
@@ -95,7 +95,8 @@ func (r *pageCacheFixture) must(err error) {
 	}
 }
 
-// evictsTo trims all that may go. That must be the offsets before end, less the rounding.
+// evictsTo evicts as much as possible, and expects that to be the offsets before end, apart from
+// rounding.
 func (r *pageCacheFixture) evictsTo(end int) {
 	r.t.Helper()
 	size, _ := r.w.Measure(r.now)
@@ -103,7 +104,7 @@ func (r *pageCacheFixture) evictsTo(end int) {
 	r.evictedUpTo(end-2, end)
 }
 
-// evictedUpTo checks that the offsets before least are evicted, and none from most on.
+// evictedUpTo checks that the offsets below least are evicted, and none at or above most.
 func (r *pageCacheFixture) evictedUpTo(least, most int) {
 	r.t.Helper()
 	if slices.Contains(r.evicted[:max(0, least)], false) || slices.Contains(r.evicted[most:r.l.End()], true) {

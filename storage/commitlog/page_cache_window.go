@@ -2,14 +2,14 @@ package commitlog
 
 import "time"
 
-// windowAge is how long written bytes stay in a CacheWindow: at least that long, and less than twice as
-// long. Older bytes are left to the kernel, so a slow log keeps its pages for as long as there is
-// memory.
+// windowAge is how long written bytes stay in a CacheWindow: at least that long, and less than
+// twice as long. Older bytes are left to the kernel, so a slow log keeps its pages for as long as
+// there is memory.
 const windowAge = time.Minute
 
-// CacheWindow is the newest bytes of a busy log that are still in the page cache. The caller evicts the
-// oldest of them with Evict, so that appends reuse those pages instead of taking fresh ones. A
-// Window is not safe for concurrent use.
+// CacheWindow tracks the newest bytes of a busy log that are still in the page cache. The caller
+// evicts the oldest of them with Evict, so that appends reuse those pages instead of allocating
+// fresh ones. A CacheWindow is not safe for concurrent use.
 type CacheWindow struct {
 	l        *Log
 	from     bytePos
@@ -38,8 +38,8 @@ func (w *CacheWindow) Measure(now time.Time) (bytes int64, alive bool) {
 	return bytesBetween(segs, w.from, end), alive
 }
 
-// Evict evicts up to n of the window's oldest bytes and returns how many. It stops at the first
-// record that is unsynced or that somebody is going to read.
+// Evict evicts up to n of the window's oldest bytes and returns how many it evicted. It stops at
+// the first record that is unsynced or that some reader still needs.
 func (w *CacheWindow) Evict(n int64) int64 {
 	l, c := w.l, w.l.config.Load()
 	if c.Compact { // compaction will read all these records

@@ -60,7 +60,8 @@ func (d *partitionDir) stallError() error {
 	return nil
 }
 
-// fullError refuses an append of n bytes for which the disk has no room.
+// fullError returns a *files.FullError if the disk has no space for an append of n bytes with
+// purpose p.
 func (d *partitionDir) fullError(p writePurpose, n int) error {
 	if !d.space.admits(p, n) {
 		return &files.FullError{Dir: d.path}
@@ -89,8 +90,8 @@ func (d *partitionDir) sync() error {
 	return err
 }
 
-// removeFiles removes all files of the segment at base but its snapshot. The index files go first,
-// because recovery takes an index without its .log file for a sign of damage.
+// removeFiles removes all files of the segment at base except its snapshot. The index files are
+// removed first, because recovery treats an index without its .log file as a sign of corruption.
 func removeFiles(fsys vfs.FS, dir string, base int64) error {
 	for _, suffix := range []string{files.SuffixIndex, files.SuffixTime, files.SuffixLog, files.SuffixTxn} {
 		if rerr := fsys.Remove(files.SegmentPath(dir, base, suffix)); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {

@@ -8,8 +8,9 @@ import (
 // pathBlock is the size of the blocks of a pathStore. One path keeps its whole block alive.
 const pathBlock = 1 << 10
 
-// pathStore packs the paths of logs and segments together. Allocated one by one they would lie
-// among the short-lived paths of system calls, and keep several times their size resident.
+// pathStore packs the path strings of logs and segments into shared blocks. If they were allocated
+// individually, they would be interleaved with the short-lived paths of system calls, and the
+// fragmentation would keep several times their size resident.
 type pathStore struct {
 	mu    sync.Mutex
 	block strings.Builder

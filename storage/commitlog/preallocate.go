@@ -63,8 +63,8 @@ func (l *Log) Preallocate(ahead int64) (added bool) {
 }
 
 // SetPadding makes appends pad their writes to a multiple of block, a power of two, as far as the
-// file system gains from it. A block of 0 ends the padding. A log that syncs every few batches is
-// not padded, because it would write all the zeros to the disk.
+// file system benefits from it. A block of 0 disables padding. A log that syncs every few batches
+// is not padded, because it would write all the zeros to the disk.
 func (l *Log) SetPadding(block int64) {
 	if l.config.Load().appendsSync() {
 		block = 0

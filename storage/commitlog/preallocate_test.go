@@ -22,8 +22,9 @@ func preallocated(o *Options) {
 	o.Config.SegmentBytes, o.Config.RetentionAge, o.Config.Preallocate = 16<<10, -1, true
 }
 
-// A sync makes the zeros of a preallocated file durable, and then the next append rolls: a power cut must not bring them
-// back into the middle of the log, where the recovery point says that nothing needs to be looked at.
+// A sync makes the zeros of a preallocated file durable, and then the next append rolls the
+// segment. A power loss must not restore the zeros in the middle of the log, below the recovery
+// point, where recovery does not check.
 func TestPowerLossDoesNotRestorePaddingOfClosedSegment(t *testing.T) {
 	for seed := range uint64(20) {
 		disk := fixture.NewDisk(seed)
@@ -51,7 +52,7 @@ func TestPowerLossDoesNotRestorePaddingOfClosedSegment(t *testing.T) {
 	}
 }
 
-// After a kill the zeros are cut off without a word.
+// After a kill the zeros are truncated without a warning.
 func TestPaddingAfterKillIsNotCorruption(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, preallocated)
@@ -79,7 +80,8 @@ func TestCrashAtEveryOperationOfAPaddedLog(t *testing.T) {
 	crashPadded(t, 1500, func(*Options) {})
 }
 
-// crashPadded runs many lives of one padded log, each ended by a kill or a power cut before some operation, also during recovery.
+// crashPadded opens one padded log repeatedly. Each run ends with a kill or a power loss before
+// some operation, which may be part of recovery.
 func crashPadded(t *testing.T, seeds uint64, change func(*Options)) {
 	t.Helper()
 	for seed := range seeds {
@@ -116,7 +118,7 @@ func crashPadded(t *testing.T, seeds uint64, change func(*Options)) {
 	}
 }
 
-// runPadded is history.run until an error, beside a preallocator.
+// runPadded repeats history.run until an error, with preallocation enabled.
 func runPadded(h *history, l *Log, r *rand.Rand) (err error) {
 	for err == nil {
 		switch r.IntN(8) {

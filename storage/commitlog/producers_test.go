@@ -17,7 +17,7 @@ import (
 func TestProducerSequenceValidation(t *testing.T) {
 	type step struct {
 		s     fixture.Spec
-		first int64 // of the answer; -1: refused
+		first int64 // first offset in the result; -1 if rejected
 		dup   bool
 		err   error
 	}
@@ -87,7 +87,7 @@ func TestProducerSequenceValidation(t *testing.T) {
 
 func TestProducersExpireByWallClock(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.ProducerExpiry = time.Hour }))
-	mustAppend(t, l, fixture.Idempotent(0, 0, 2)) // its timestamps lie far from the clock, which does not count
+	mustAppend(t, l, fixture.Idempotent(0, 0, 2)) // its timestamps are far from the clock, and are ignored
 	if err := l.ApplyRetention(fixture.T0.Add(time.Hour)); err != nil {
 		t.Fatal(err)
 	}
@@ -152,8 +152,8 @@ func appendMarkerOf(t *testing.T, l *Log, pid int64, epoch int16, commit bool) A
 	return a
 }
 
-// Undecided records stay invisible, even right after an election; the last stable offset never goes
-// back.
+// Undecided records stay invisible, even right after an election, and the last stable offset never
+// decreases.
 func TestStableOffsetWaitsForTheMarkerToBeReplicated(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	mustAppend(t, l, fixture.Spec{})                                                // 0
@@ -166,7 +166,7 @@ func TestStableOffsetWaitsForTheMarkerToBeReplicated(t *testing.T) {
 	}{
 		{func() {}, 0},
 		{func() { l.SetHighWatermark(4) }, 1},
-		{func() { appendMarkerOf(t, l, 1, 0, true) }, 1}, // 4: the marker may be lost yet
+		{func() { appendMarkerOf(t, l, 1, 0, true) }, 1}, // 4: the marker may still be lost
 		{func() { l.SetHighWatermark(5) }, 2},
 		{func() { appendMarkerOf(t, l, 2, 0, false) }, 2}, // 5
 		{func() { l.SetHighWatermark(6) }, 6},
@@ -206,7 +206,7 @@ func TestTransactionRules(t *testing.T) {
 		t.Fatalf("marker by way of Append: %v", err)
 	}
 	appendMarkerOf(t, l, 1, 2, true) // transaction version 2: the marker has the next epoch
-	appendMarkerOf(t, l, 1, 2, true) // once more: it is taken, and ends nothing
+	appendMarkerOf(t, l, 1, 2, true) // a retry is accepted, and ends no transaction
 	staleMarker := fixture.EndTxn(1, 2, true, 0)
 	if _, err := l.Append(staleMarker, markerIn(0)); !errors.As(err, new(*producer.CoordinatorEpochError)) {
 		t.Fatalf("marker of a deposed coordinator: %v", err)
@@ -216,8 +216,8 @@ func TestTransactionRules(t *testing.T) {
 	}
 }
 
-// A mix of transactions in several segments reads the same after a crash, a clean restart, a cut, and with every
-// transaction index damaged.
+// A mix of transactions in several segments reads the same after a crash, a clean restart, a
+// truncation, and with every transaction index corrupt.
 func TestAbortedTxnsSurviveRestartsAndIndexCorruption(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
@@ -268,8 +268,9 @@ func TestAbortedTxnsSurviveRestartsAndIndexCorruption(t *testing.T) {
 	}
 }
 
-// A process is killed before it syncs the second entry of a transaction index. The next one counts what it finds there as
-// recovered, so it makes it durable: the power cut after that must not turn aborted records into committed ones.
+// A process is killed before it syncs the second entry of a transaction index. The next process
+// counts that entry as recovered, so it must sync it: a subsequent power loss must not turn aborted
+// records into committed ones.
 func TestRecoverySyncsTransactionIndex(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
@@ -297,7 +298,8 @@ func TestRecoverySyncsTransactionIndex(t *testing.T) {
 	}
 }
 
-// The same where the process goes on, with a segment that was cut behind what was not synced.
+// As in the previous test, but the process keeps running, and the segment is truncated after the
+// unsynced entry.
 func TestTransactionIndexIsSyncedAfterTruncation(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
@@ -321,9 +323,9 @@ func TestTransactionIndexIsSyncedAfterTruncation(t *testing.T) {
 	}
 }
 
-// A retry after a crash is recognised whatever the crash left of the snapshots.
+// A retry is recognised after a crash, whichever snapshots have survived.
 //
-// A retry of a stored or in-flight batch is never refused as out of order.
+// A retry of a stored or in-flight batch is never rejected as out of order.
 func TestRetriesAreRecognisedAfterACrash(t *testing.T) {
 	for _, corruption := range []bool{false, true} {
 		mem := fixture.NewDisk(1)

@@ -9,12 +9,12 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// ReadOptions says what to read.
+// ReadOptions holds the range and the limits of a read.
 type ReadOptions struct {
 	From       int64 // first offset wanted; the batch that holds it is sent whole
 	Before     int64 // exclusive; a batch that crosses it is left out
 	MaxBytes   int   // the result may end inside a batch, which clients ignore (KIP-74)
-	WholeFirst bool  // the first batch comes whole even if it is larger than MaxBytes
+	WholeFirst bool  // return the first batch whole even if it is larger than MaxBytes
 
 	Reader uint64       // identifies the reader, and whether it is a follower (FollowerReader); 0 if anonymous
 	Replay *ReplayLimit // limits a read of uncached records; nil for no limit
@@ -58,8 +58,9 @@ type reader struct {
 	tracker atomic.Pointer[readerTracker] // nil until the first read
 }
 
-// checkLocal fails for an offset of the log that lies below segs. It is archived, unless the log
-// has been truncated since segs was listed, which lowers the end before it changes the list.
+// checkLocal returns an error for an offset of the log that lies below segs. Such an offset is
+// archived, unless the log has been truncated since segs was loaded; a truncation lowers the log
+// end before it changes the segment list.
 func (r *reader) checkLocal(segs []*segment, offset int64) error {
 	switch first := segs[0]; {
 	case offset >= first.base:
@@ -220,7 +221,7 @@ type positionHints struct {
 	next  int
 }
 
-// positionHint says at which file position of segment s a read from offset begins.
+// positionHint is the file position in segment s at which a read from offset begins.
 type positionHint struct {
 	s      *segment
 	offset int64 // the first offset at or after pos
@@ -265,8 +266,9 @@ func (h *positionHints) reset() {
 	h.items = nil
 }
 
-// AbortedTxns lists the aborted transactions that overlap [from, before), in the order of their markers. After an error no
-// records may be sent to a read_committed consumer. A damaged transaction index is rebuilt from the log.
+// AbortedTxns lists the aborted transactions that overlap [from, before), in the order of their
+// markers. After an error no records may be sent to a read_committed consumer. A corrupt
+// transaction index is rebuilt from the log.
 func (l *Log) AbortedTxns(from, before int64) ([]files.AbortedTxn, error) {
 	if err := l.Load(); err != nil {
 		return nil, err

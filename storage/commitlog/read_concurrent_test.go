@@ -30,8 +30,8 @@ func onDisk(t testing.TB, change ...func(*Options)) *Log {
 	return l
 }
 
-// Readers go on while the log is appended to, synced, cut and trimmed, on the real disk. They see whole, right batches or
-// a refusal, never half a cut.
+// Readers run on a real disk while the log is appended to, synced, truncated and trimmed. They get
+// complete, correct batches or an error, and never see a partial truncation.
 func TestReadsDuringTruncationAndDeletion(t *testing.T) {
 	testkit.Slow(t)
 	l := onDisk(t, with(func(c *Config) { c.FileDeleteDelay = 0 }), func(o *Options) { o.Cache = NewFileCache(8) })
@@ -125,7 +125,7 @@ func readUntil(t *testing.T, l *Log, stop chan struct{}) {
 	}
 }
 
-// A slice reads what was there when it was made, whatever is cut or deleted meanwhile.
+// A slice returns the bytes from the time of the read, whatever is truncated or deleted afterwards.
 func TestSliceSurvivesTruncationAndDeletion(t *testing.T) {
 	l := onDisk(t, with(func(c *Config) { c.FileDeleteDelay = 0 }))
 	for range 60 {
@@ -164,7 +164,8 @@ func TestSliceSurvivesTruncationAndDeletion(t *testing.T) {
 	}
 }
 
-// A search that has an index mapped goes on in it while the segment is cut so short that nothing of the index is left.
+// A search that has an index mapped can continue while the segment is truncated so far that no
+// index entry is left.
 func TestMappedIndexSurvivesTruncation(t *testing.T) {
 	l := onDisk(t)
 	for len(l.segments.all()) < 2 {
@@ -207,14 +208,15 @@ func TestMappedIndexSurvivesTruncation(t *testing.T) {
 	}
 }
 
-// Who loads the index of a segment for the first time while it is cut away leaves no files under its name.
+// A reader that loads a segment's index for the first time, while a truncation removes the segment,
+// leaves no index files behind.
 func TestReaderWritesNoIndexFilesForRemovedSegment(t *testing.T) {
 	l := onDisk(t)
 	for len(l.segments.all()) < 3 {
 		mustAppend(t, l, fixture.Spec{Size: 200})
 	}
 	s := l.segments.all()[1]
-	s.mu.Lock() // as the reader who loads it
+	s.mu.Lock() // like a reader that loads the index
 	f, err := s.file.acquire()
 	if err != nil {
 		t.Fatal(err)
@@ -222,7 +224,7 @@ func TestReaderWritesNoIndexFilesForRemovedSegment(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- l.TruncateTo(fixture.AnyEpoch, s.base-1) }()
 	gone := func() bool { _, err := os.Stat(s.path); return err != nil }
-	for until := time.Now().Add(50 * time.Millisecond); !gone() && time.Now().Before(until); { // it should not go
+	for until := time.Now().Add(50 * time.Millisecond); !gone() && time.Now().Before(until); { // it must not be removed yet
 		runtime.Gosched()
 	}
 	x, err := s.loadIndex(f, s.size.Load())
@@ -239,7 +241,7 @@ func TestReaderWritesNoIndexFilesForRemovedSegment(t *testing.T) {
 	}
 }
 
-// Nor one that found its transaction index damaged.
+// A reader that finds the transaction index of a removed segment corrupt does not write a new one.
 func TestReaderWritesNoTransactionIndexForRemovedSegment(t *testing.T) {
 	l := onDisk(t)
 	for len(l.segments.all()) < 3 {
@@ -307,7 +309,7 @@ func TestSliceWritesToSocket(t *testing.T) {
 	}
 }
 
-// A file that is shorter than what was promised is an error, not success.
+// A file that is shorter than the slice causes an error.
 func TestShortFileIsAnError(t *testing.T) {
 	l := onDisk(t)
 	mustAppend(t, l, fixture.Spec{Size: 2000})
@@ -365,7 +367,7 @@ func TestManySegmentsWorkWithFewDescriptors(t *testing.T) {
 	}
 }
 
-// What is done to the disk, step by step: a lost sync would be a difference here.
+// The test lists every disk operation, so that a missing sync shows up as a difference.
 func TestExactSequenceOfDiskOperations(t *testing.T) {
 	faulty := vfs.NewFaulty(fixture.NewDisk(1))
 	l := openTest(t, faulty)

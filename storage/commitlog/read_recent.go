@@ -6,9 +6,10 @@ import (
 )
 
 const (
-	// recentAge is how long reads trust a batch that this process has verified and appended. Such a
-	// batch has rarely been to the disk and back. Its presence in the page cache would be no such
-	// evidence, because read-ahead and recovery load pages from the disk.
+	// recentAge is how long reads skip the verification of a batch that this process has verified
+	// and appended. Such a batch has rarely been read back from the disk. Presence in the page
+	// cache would not be a sufficient criterion, because read-ahead and recovery load pages from
+	// the disk.
 	recentAge = time.Minute
 
 	recheckAfter    = 8           // number of reads from one offset after which a read verifies everything
@@ -44,8 +45,8 @@ func (r *recentAppends) start(now time.Time) int64 {
 	return noLimit
 }
 
-// repeatedReads notices that an offset is read repeatedly, as by a follower or a client that has
-// received a corrupt batch from an exempt read. Concurrent readers may lose counts.
+// repeatedReads detects that the same offset is read repeatedly, as happens when a follower or a
+// client has received a corrupt batch from an unverified read. Concurrent readers may lose counts.
 type repeatedReads struct {
 	// counts is a small hash table by offset. Each entry has the offset in its upper bytes and a
 	// count in its lowest byte. The first read allocates the table.

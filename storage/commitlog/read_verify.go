@@ -10,7 +10,7 @@ import (
 )
 
 // A read verifies the batches that it returns, because some clients do not, and the others cannot
-// tell the broker what they found. The read ends before a corrupt batch. A read that begins at one
+// report corruption to the broker. The read ends before a corrupt batch. A read that begins at one
 // fails, and the batches after it remain readable.
 //
 // Two kinds of read are exempt: reads of recent appends (read_recent.go), and reads for a follower,
@@ -101,7 +101,8 @@ func (s segmentRead) skipIntact(sc *scan, expected int64) error {
 	return nil
 }
 
-// isGapUnexplained reports whether no offsets may be missing before the given base offset.
+// isGapUnexplained reports whether an offset gap before the given base offset would be corruption,
+// because no gap mark and no compaction explains it.
 func (r *reader) isGapUnexplained(base int64) bool {
 	return r.gaps.tracked.Load() && !r.gaps.allowsGapBefore(base) && base > r.removals.CompactedBelow()
 }
@@ -175,8 +176,8 @@ func (s segmentRead) skipCorrupt(sc *scan) error {
 	return err
 }
 
-// reportCorrupt tells the log's owner of a corrupt range, and returns the error for the read. The
-// range replaces any known one, because it is exact and a reader is waiting at it.
+// reportCorrupt notifies the log's owner of a corrupt range, and returns the error for the read.
+// The range replaces any known one, because it is exact and a reader is blocked by it.
 func (r *reader) reportCorrupt(s *segment, d Corruption) error {
 	if s.file.retired() {
 		return errRetired

@@ -26,7 +26,7 @@ func readWholeBatches(l *Log, o ReadOptions) (all []batch.Batch, err error) {
 	return all, err
 }
 
-// Whichever byte of a batch changes, reads return all other batches and name the exact offsets of
+// Whichever byte of a batch changes, reads return all other batches and report the exact offsets of
 // the corrupt one. The leader epoch is left out: no checksum covers it, and it changes no record.
 func TestReadsReturnEverythingButTheCorruptBatch(t *testing.T) {
 	const batches, epochFrom, epochTo = 24, 12, 16

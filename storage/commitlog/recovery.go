@@ -18,14 +18,14 @@ import (
 // it.
 //
 // After a clean shutdown, recovery reads only the tail of the last segment. After a crash it
-// verifies every batch from the recovery point on. In both cases it then restores the producers,
-// the transaction indexes and the leader epochs. What it has read is synced before the log is used,
-// so a second crash cannot take back records that were served in between.
+// verifies every batch above the recovery point. In both cases it then restores the producers, the
+// transaction indexes and the leader epochs. What it has read is synced before the log is used, so
+// a second crash cannot lose records that were served in between.
 //
-// Recovery does not simply truncate at the first bad batch, because one damaged byte would then
-// drop all acknowledged records after it. It removes only what an interrupted write or a power cut
-// can have left above the recovery point (see badTail). Any other fault is damage: Open fails and
-// leaves the records as they are.
+// Recovery does not simply truncate at the first invalid batch, because one corrupt byte would then
+// drop all acknowledged records after it. It removes only what an interrupted write or a power loss
+// can have left above the recovery point (see badTail). Any other fault is corruption: Open fails
+// and leaves the records as they are.
 type recovery struct {
 	completenessCheck
 	dir    *partitionDir
@@ -38,7 +38,7 @@ type recovery struct {
 	epochs    []files.EpochStart
 
 	indexFiles       []int64 // the base of each offset index and each time index, ascending
-	orphanTxnIndexes []int64 // base offsets of transaction indexes whose segment was lost in a power cut
+	orphanTxnIndexes []int64 // base offsets of transaction indexes whose segment was lost in a power loss
 
 	removedBelow int64 // the offset below which tombstones were removed; -1 if its file is missing
 
@@ -98,8 +98,8 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 	return r, nil
 }
 
-// listSegments finds the segments, makes the first one in a new directory, and removes what an
-// interrupted change left behind.
+// listSegments finds the segments, creates the first one in a new directory, and removes the
+// temporary files of interrupted operations.
 func (r *recovery) listSegments() error {
 	if r.o.NewDir {
 		s, err := r.dir.createSegment(0)

@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// reportPossibleLoss marks the log as suspect. The caller may remove the signs of the loss only if
-// the result is nil.
+// reportPossibleLoss marks the log as possibly incomplete. The caller may remove the evidence of
+// the loss only if the result is nil.
 func (r *recovery) reportPossibleLoss(format string, args ...any) error {
 	r.o.Logger.Warn("log may be incomplete", "reason", fmt.Sprintf(format, args...))
 	return r.dir.log.ChangeMark(incomplete.Mark{Causes: incomplete.Suspect}.Merge)
@@ -82,8 +82,8 @@ func (r *recovery) checkClosedSegment(s *segment, next int64) error {
 	return r.reportPossibleLoss("%s ends at offset %d, and the next segment begins at %d", s.path, t.next, next)
 }
 
-// checkRecovered checks the log end that recovery has found. Proof of lost records is an error;
-// mere signs of a loss go to reportPossibleLoss.
+// checkRecovered checks the log end that recovery has found. A certain loss of records is an error;
+// a suspected loss is passed to reportPossibleLoss.
 func (r *recovery) checkRecovered() error {
 	last, end := r.segs[len(r.segs)-1], r.tail.next
 	if bad := r.checkEnd(last.base, r.tail); bad != nil {
@@ -96,8 +96,8 @@ func (r *recovery) checkRecovered() error {
 		return r.reportPossibleLoss("%s is missing, but its index exists", r.path(orphan))
 	}
 	// A producer snapshot at the log end and above the recovery point suggests that the log was
-	// rolled there and the new segment is gone. That is no proof: a kill during a shutdown, or just
-	// after a move or a large sync, leaves such a snapshot too.
+	// rolled there and the new segment is missing. That is not conclusive: a kill during a
+	// shutdown, or just after a move or a large sync, leaves such a snapshot too.
 	if n := len(r.snapshots); n > 0 && r.o.SameBoot {
 		if at := r.snapshots[n-1]; at > end || at == end && at > max(last.base, r.o.RecoveryPoint) {
 			return r.reportPossibleLoss("%s ends at offset %d, but a producer state snapshot at offset %d suggests "+
@@ -107,8 +107,8 @@ func (r *recovery) checkRecovered() error {
 	return nil
 }
 
-// markKnownGaps removes stale files and records the offset gaps that the log has now as intended.
-// From then on any other gap is damage.
+// markKnownGaps removes stale files and records the log's current offset gaps as intentional. From
+// then on any other gap is corruption.
 func (r *recovery) markKnownGaps() error {
 	fsys, dir := r.o.FS, r.o.Dir
 	first, last := r.segs[0].base, r.segs[len(r.segs)-1].base

@@ -17,8 +17,9 @@ import (
 // time.
 const smallLogBytes = 1 << 20
 
-// recoverFromCrash reads the log from the recovery point on. Records below it were synced and are never truncated. Above
-// it, bytes that never reached the disk are truncated, and bytes that changed on the disk are damage; see badTail.
+// recoverFromCrash scans the log from the recovery point. Records below it were synced and are
+// never truncated. Above it, bytes that never reached the disk are truncated, and bytes that
+// changed on the disk are corruption; see badTail.
 func (r *recovery) recoverFromCrash() error {
 	if r.Size > smallLogBytes && r.o.BeforeLongRecovery != nil {
 		r.o.BeforeLongRecovery()
@@ -78,7 +79,7 @@ func (r *recovery) resumeRolls(recoveryPoint int64) error {
 	}
 	s := r.segs[i-1]
 	t, err := s.findEnd(recoveryPoint)
-	if files.IsCorrupt(err) { // checkClosedSegments has already decided that this is no damage
+	if files.IsCorrupt(err) { // checkClosedSegments has already decided that this is not corruption
 		return nil
 	} else if err != nil {
 		return err
@@ -139,9 +140,9 @@ func (r *recovery) recoverSegment(i int, recoveryPoint int64) (tail, error) {
 	return t, nil
 }
 
-// bypassCache drops the segment's pages from the recovery point on, so that recovery reads them
-// from the disk. After a failed sync the page cache shows bytes that the disk never got. Only clean
-// pages can be dropped, so it syncs the file first, unless the caller says that it is synced.
+// bypassCache drops the segment's cached pages above the recovery point, so that recovery reads
+// them from the disk. After a failed sync the page cache shows bytes that never reached the disk.
+// Only clean pages can be dropped, so it syncs the file first, unless the parameter synced is true.
 func (s *segment) bypassCache(f vfs.File, pos, recoveryPoint int64, synced bool) error {
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, lookupChunk)
 	defer sc.close()
@@ -177,7 +178,7 @@ func (s *scan) skipBelow(offset int64) error {
 	return err
 }
 
-// errSyncFirst refuses a log that cannot be recovered with Options.SyncAfterOpen.
+// errSyncFirst is returned for a log that cannot be recovered with Options.SyncAfterOpen.
 var errSyncFirst = errors.New("the log must be synced before it is recovered")
 
 // maxRewriteBytes is the most bytes above the recovery point that rewriteTail writes again.
@@ -245,7 +246,7 @@ func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, err
 	r.compacted = r.compacted || wasCompacted(b)
 	if base := b.BaseOffset(); base > t.next && !r.gaps.allowsGapBefore(base) && !r.mayHaveGaps() {
 		// The batch has an unexplained gap before it. After a real gap, the next batch follows this
-		// one. If this batch's base offset is damaged instead, the next batch has a lower offset.
+		// one. If this batch's base offset is corrupt instead, the next batch has a lower offset.
 		b = slices.Clone(b[:batch.HeaderSize]) // peek overwrites the buffer that b points into
 		next, ok, err := sc.peek(b)
 		if i := segmentOf(r.segs, t.next) + 1; !ok && i < len(r.segs) {
@@ -274,9 +275,9 @@ func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, err
 // wasCompacted reports whether compaction has removed records from b.
 func wasCompacted(b batch.Batch) bool { return b.RecordCount() <= b.LastOffsetDelta() }
 
-// recoverGapAfter handles a gap after segment i. Above the recovery point, a power cut can explain
+// recoverGapAfter handles a gap after segment i. Above the recovery point, a power loss can explain
 // the gap: the end of this file did not reach the disk, although the next file did. The later
-// segments are then removed. Any other unexplained gap is damage.
+// segments are then removed. Any other unexplained gap is corruption.
 func (r *recovery) recoverGapAfter(i int) error {
 	next, end := r.segs[i+1].base, r.tail.next
 	bad := r.checkBoundary(r.segs[i].base, r.tail, next, r.mayHaveGaps() || next-end > files.MaxRelOffset)
@@ -293,7 +294,7 @@ func (r *recovery) recoverGapAfter(i int) error {
 }
 
 // truncateTornTail truncates segment i after its last valid batch and drops all later segments, if
-// the remaining bytes are an incomplete write. Otherwise they are damage, and it returns its
+// the remaining bytes are an incomplete write. Otherwise they are corruption, and it returns its
 // parameter bad, which is the error of the invalid batch at t.
 func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error {
 	s, later := r.segs[i], r.segs[i+1:]
@@ -321,8 +322,8 @@ func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error 
 	return nil
 }
 
-// mayTruncate returns nil if the bytes from the first invalid batch on, and the later segments, may
-// be removed. Otherwise it returns the error that describes the damage, which is usually its
+// mayTruncate returns nil if the first invalid batch, the bytes after it and the later segments may
+// be removed. Otherwise it returns the error that describes the corruption, which is usually its
 // parameter bad.
 func (r *recovery) mayTruncate(rest *badTail, later []*segment, bad error) error {
 	if c, ok := errors.AsType[*files.CorruptError](bad); rest.next < r.scannedFrom || ok && c.Intact {

@@ -11,14 +11,16 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// badTail is the part of a segment from its first bad batch on. Its methods distinguish an
-// incomplete write, which may be truncated, from damage. Truncating at the first bad checksum would
-// drop all acknowledged records after one damaged byte (Protocol-Aware Recovery, FAST 18).
+// badTail is the part of a segment that begins at its first invalid batch. Its methods distinguish
+// an incomplete write, which may be truncated, from corruption. Truncating at the first bad
+// checksum would drop all acknowledged records after one corrupt byte (Protocol-Aware Recovery,
+// FAST 18).
 //
-// They ask what the crash can have left. A killed process leaves at most one incomplete batch at
-// the end of the file (isInterruptedWrite). A power cut can also leave holes: sectors that were
-// never written and read as zeros, perhaps with valid batches after them (explainedByPowerLoss). If the
-// checksum shows that a batch was once written whole, it is damage (wasFullyWritten).
+// The methods check whether the crash can explain the bytes. A killed process leaves at most one
+// incomplete batch at the end of the file (isInterruptedWrite). A power loss can also leave holes
+// in the file: sectors that were never written and read as zeros, perhaps with valid batches after
+// them (explainedByPowerLoss). If the checksum shows that a batch was once written completely, the
+// fault is corruption (wasFullyWritten).
 type badTail struct {
 	tail
 	s         *segment
@@ -91,9 +93,9 @@ func (b *badTail) hasHeader() bool {
 	return len(b.p) >= batch.HeaderSize && batch.Batch(b.p).Magic() == 2
 }
 
-// wasFullyWritten reports whether the checksum proves that the whole batch was written. That is so
-// if the checksum matches, so that the damage lies in the header fields before it, or if one
-// flipped bit explains the difference.
+// wasFullyWritten reports whether the checksum shows that the whole batch was written. That is the
+// case if the checksum matches, so that the corruption lies in the header fields before it, or if
+// one flipped bit explains the difference.
 func (b *badTail) wasFullyWritten() bool {
 	if len(b.p) < batch.MinSize {
 		return false
@@ -122,9 +124,9 @@ func (b *badTail) inEmptySector(i int) bool {
 	return from >= 0 && files.AllZero(b.sectors[from:min(from+sectorSize, int64(len(b.sectors)))])
 }
 
-// incomplete reports whether the bad batch is the file's last and lacks its end. Either the file
-// ends inside the batch, or it has only zeros from some position inside the batch on. That position
-// must be a multiple of unit.
+// incomplete reports whether the invalid batch is the file's last and its end is missing. Either
+// the file ends inside the batch, or it has only zeros after some position inside the batch. That
+// position must be a multiple of unit.
 func (b *badTail) incomplete(unit int64) bool {
 	end := min(b.size, roundUp(b.zeros, unit))
 	return b.nextValid == b.size && end < b.batchEnd() && (end < b.pos+batch.HeaderSize || b.hasHeader())
@@ -136,8 +138,9 @@ func (b *badTail) isInterruptedWrite() bool {
 	return b.isAllZeros() || b.incomplete(pageSize) && !b.wasFullyWritten()
 }
 
-// explainedByPowerLoss reports whether a power cut can have left the invalid bytes at the segment's end.
-// Nothing after a hole was synced, so valid batches that follow a hole may be removed too.
+// explainedByPowerLoss reports whether a power loss can have left the invalid bytes at the end of
+// the segment. Nothing after an unwritten sector was synced, so valid batches that follow one may
+// be removed too.
 func (b *badTail) explainedByPowerLoss(later []*segment) (bool, error) {
 	switch {
 	case b.isAllZeros() || b.beginsWithHole():
@@ -215,7 +218,7 @@ func bitRot(p []byte) (at int, ok bool) {
 	}
 	b := batch.Batch(p)
 	diff := b.CRC() ^ crc32.Checksum(p[21:], castagnoli)
-	if bits.OnesCount32(diff) <= 1 { // no bit differs: the length or magic is damaged; one bit: the checksum is
+	if bits.OnesCount32(diff) <= 1 { // no bit differs: the length or magic is corrupt; one bit: the checksum is
 		return 0, true
 	}
 	// A flipped bit changes the checksum by a value that depends only on the bit's distance from

@@ -9,10 +9,10 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// Recovery truncates only writes that the last stop can have torn; missing files are damage; any
-// doubt marks the logs as incomplete.
+// Recovery truncates only writes that the last crash can have torn. Missing files are corruption,
+// and a suspected loss marks the log as incomplete.
 func TestRecoveryTruncatesOnlyTornWrites(t *testing.T) {
-	size := len(fixture.Spec{Size: 3000}.Build()) // five batches; the second spans the first page border, the last the third
+	size := len(fixture.Spec{Size: 3000}.Build()) // five batches; the second spans the first page boundary, the last the third
 	zero := func(from, to int) func([]byte) []byte {
 		return func(p []byte) []byte { clear(p[from:to]); return p }
 	}
@@ -22,8 +22,8 @@ func TestRecoveryTruncatesOnlyTornWrites(t *testing.T) {
 	const corruption = -1
 	for name, c := range map[string]struct {
 		change      func([]byte) []byte
-		kill, power int64 // the log's end
-		suspect     bool  // after a kill
+		kill, power int64 // the log end offset
+		suspect     bool  // the log is marked after a kill
 	}{
 		"unused room":              {func(p []byte) []byte { return append(p, make([]byte, 9000)...) }, 5, 5, false},
 		"ends at a page":           {func(p []byte) []byte { return p[:2*pageSize] }, 2, 2, false},

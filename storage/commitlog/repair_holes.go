@@ -9,13 +9,13 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// A hole is a range of offsets whose records a repair has given up. Empty batches, the fillers,
-// take its offsets. Backups and mirrors obey a higher log start as a user's order to delete, and
-// they may have the last copy of those records. So the log start passes a hole only when it would
-// have passed the records.
+// A hole is a range of offsets whose records a repair has discarded. Empty batches, called fillers,
+// occupy its offsets. Backups and mirrors treat a higher log start offset as a user's request to
+// delete records, and they may have the last copy of the lost ones. So the log start offset
+// advances past a hole only when retention would have deleted the original records.
 
-// HoleRange returns a range that spans the log's holes. It is empty if there are none, or after
-// MarkHolesRepaired. Only a log that has had holes is loaded for it.
+// HoleRange returns a range of offsets that spans the log's holes. It is empty if there are none,
+// or after MarkHolesRepaired. It loads the log only if the log has had holes.
 func HoleRange(l *Log) incomplete.Range {
 	m := l.Mark()
 	all := m.AllHoles()
@@ -25,8 +25,8 @@ func HoleRange(l *Log) incomplete.Range {
 	return all
 }
 
-// MarkHolesRepaired records that a search of Holes has found no hole left, so that a restart does not
-// repeat it. The incomplete.LossPoint must stay, for replicas that return later.
+// MarkHolesRepaired records that a search of HoleRange has found no hole left, so that the search
+// is not repeated after a restart. The incomplete.LossPoint must remain, for replicas that return later.
 func MarkHolesRepaired(l *Log) error {
 	if err := l.readyToWrite(); err != nil {
 		return err
@@ -37,8 +37,8 @@ func MarkHolesRepaired(l *Log) error {
 }
 
 // hasExpired reports whether the first of segs, which ends at the offset end, is older than age. If
-// it ends with a hole, its timestamps do not tell the age of the lost records. But those are older
-// than the repair, which wrote the file, and than the next segment.
+// it ends with a hole, its timestamps do not show the age of the lost records. But those records
+// are older than the repair, which wrote the file, and older than the next segment.
 func (r *retention) hasExpired(segs []*segment, end int64, age time.Duration, now time.Time) (bool, error) {
 	s, holes := segs[0], r.dir().log.Mark().AllHoles()
 	old, err := s.olderThan(age, now)
@@ -59,14 +59,14 @@ func (r *retention) hasExpired(segs []*segment, end int64, age time.Duration, no
 
 // dropFillersOverArchive removes the fillers that a repair has just put before a tiered log's first
 // segment, because they would hide the archived records from readers. The repair itself cannot
-// always tell that a log is tiered.
+// always determine that a log is tiered.
 func (r *recovery) dropFillersOverArchive() error {
 	first, m := r.gaps.lost.get(), r.dir.log.Mark()
 	n := slices.Index(r.Bases, first)
 	if !r.o.Config.Archive.Tiered || n < 0 || !m.HasHoles() || r.recordedStart() >= first {
 		return nil
 	}
-	for _, s := range r.segs[:n] { // the log may have been copied again since an earlier repair
+	for _, s := range r.segs[:n] { // the log may have been rebuilt since an earlier repair
 		if only, err := s.hasOnlyFillers(); err != nil || !only {
 			return err
 		}

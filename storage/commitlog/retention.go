@@ -17,27 +17,30 @@ import (
 
 // retention deletes old segments: by age, by size, or because the log start offset has passed them.
 //
-// Segments are deleted whole, oldest first, and never at or above the high watermark. What must
-// outlive them is made durable first: the producer snapshot at the new first segment, and the gap
-// mark that tells recovery that the deletion was intended. Then the segments leave the list, and
-// their files go to the Trash. Readers that hold a file open finish their read.
+// Segments are deleted whole, oldest first, and never at or above the high watermark. The state
+// that must survive them is made durable first: the producer snapshot at the new first segment, and
+// the gap mark from which recovery knows that the deletion was intentional. Then the segments are
+// removed from the list, and their files are moved to the Trash. Readers that hold a file open
+// finish their read.
 //
-// Retention must also work on a full disk, where it cannot create those two files. It then renames
-// an index file to get the mark, and writes the snapshot once the space is free.
+// Retention must also work on a full disk, where it cannot create those two files. It then creates
+// the gap mark by renaming an index file, and writes the snapshot once the space is free.
 type retention struct {
 	*state
 	writer    *writer
 	trash     *Trash
 	compactor *Compactor
-	// Segments that have left the list, but are not in the trash yet; guarded by state.syncing.
+	// Segments that were removed from the list, but are not in the trash yet; guarded by
+	// state.syncing.
 	pendingTrash []*segment
 	blocked      atomic.Pointer[CleanupBlocker]
 	isLeader     atomic.Pointer[func() bool]
 	bound        writeTimeBound
 }
 
-// AdvanceStart raises the log start offset, at most to the high watermark (DeleteRecords). ApplyRetention deletes the
-// segments below it. The offset counts as agreed, so other replicas adopt it; see LogStartState.AgreedStart.
+// AdvanceStart raises the log start offset, at most to the high watermark (DeleteRecords).
+// ApplyRetention deletes the segments below it. The offset counts as agreed, so other replicas
+// adopt it; see LogStartState.AgreedStart.
 func (l *Log) AdvanceStart(to int64) error {
 	if err := l.readyToWrite(); err != nil {
 		return err
@@ -67,13 +70,15 @@ func (w *writer) raiseStartLocked(to int64) {
 	}
 }
 
-// ApplyRetention deletes segments that exceed retention.ms or retention.bytes or lie below the log start. It also does the
-// log's other periodic work: it rolls an old active segment, expires producers, syncs for flush.ms and unlinks files.
+// ApplyRetention deletes segments that exceed retention.ms or retention.bytes or lie below the log
+// start offset. It also does the log's other periodic work: it rolls an old active segment, expires
+// producers, syncs for flush.ms and unlinks files.
 //
-// A segment's age follows its largest timestamp, or its modification time if that timestamp is in the future (KAFKA-6482).
-// retention.ms deletes no segment during its grace period; see package grace.
-// Nothing at or above the high watermark is deleted, and retention.bytes never deletes the active segment.
-// A tiered log has other limits and keeps its start; see Archive.
+// A segment's age is based on its largest timestamp, or on its modification time if that timestamp
+// is in the future (KAFKA-6482). retention.ms deletes no segment during its grace period; see
+// package grace. Nothing at or above the high watermark is deleted, and retention.bytes never
+// deletes the active segment. A tiered log has other limits and keeps its log start offset; see
+// ArchiveConfig.
 func (l *Log) ApplyRetention(now time.Time) error {
 	if !l.segments.loaded() && l.segments.bytes.Load() == 0 {
 		return l.health.check()
@@ -138,12 +143,12 @@ func (r *retention) deleteOldSegments(now time.Time, mayRaiseStart bool) error {
 		return err
 	}
 	r.writer.mu.Lock()
-	if err = r.health.check(); err == nil && x.end == r.end.Load() { // the active segment goes too
+	if err = r.health.check(); err == nil && x.end == r.end.Load() { // the active segment has expired too
 		err = files.IgnoreDiskFull(r.writer.rollLocked(x.end, r.wallClockAtLeast(now)))
 	}
 	segs := r.segments.all()
 	r.writer.mu.Unlock()
-	n := min(x.segments, segmentOf(segs, x.end)) // spare a segment that has got new records meanwhile
+	n := min(x.segments, segmentOf(segs, x.end)) // keep a segment that has received new records meanwhile
 	if err != nil || n == 0 {
 		return err
 	}
@@ -156,8 +161,9 @@ func (r *retention) deleteOldSegments(now time.Time, mayRaiseStart bool) error {
 	return r.deleteOldest(segs, n, x.reasons, now)
 }
 
-// rollAtStart rolls a follower's active segment if the log starts inside it. Its leader's segments
-// have other bounds, and the deleted records would otherwise stay until this one is full.
+// rollAtStart rolls a follower's active segment if the log start offset lies inside it. The
+// leader's segments have different boundaries, and the deleted records would otherwise stay on disk
+// until this segment is full.
 func (r *retention) rollAtStart() error {
 	r.writer.mu.Lock()
 	defer r.writer.mu.Unlock()
@@ -199,7 +205,7 @@ func (r *retention) deleteArchived(segs []*segment, n int, reasons []string, now
 }
 
 // writeSnapshot makes the producer snapshot at offset base durable. It rebuilds a snapshot that is
-// missing or damaged.
+// missing or corrupt.
 func (r *retention) writeSnapshot(segs []*segment, base int64) error {
 	snapshot, err := r.syncSnapshot(segs, base)
 	if snapshot != nil {
@@ -215,7 +221,7 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	for _, s := range segs[1:n] { // after a crash, any of these may be the first segment and need its snapshot
 		if err := r.writeSnapshot(segs, s.base); files.IsDiskFull(err) {
 			break
-		} else if err != nil && !files.IsCorrupt(err) { // damaged segments must still expire
+		} else if err != nil && !files.IsCorrupt(err) { // corrupt segments must still expire
 			return err
 		}
 	}
@@ -257,9 +263,9 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	return errors.Join(r.trash.Unlink(time.Time{}), record())
 }
 
-// syncSnapshot syncs the producer snapshot at base before the batches below it are deleted. Their
-// producers must outlive them, because producers expire only by time. If the file is missing or
-// damaged, it returns the content for the caller to write.
+// syncSnapshot syncs the producer snapshot at base before the batches below it are deleted. The
+// state of their producers must survive the deletion, because producers expire only by time. If the
+// file is missing or corrupt, it returns the content for the caller to write.
 func (r *retention) syncSnapshot(segs []*segment, base int64) ([]byte, error) {
 	path := r.dir().snapshotPath(base)
 	if intact, err := snapshotIntact(r.fs(), path); err != nil {
@@ -278,7 +284,7 @@ func (r *retention) syncSnapshot(segs []*segment, base int64) ([]byte, error) {
 	return producer.EncodeSnapshot(ps), nil
 }
 
-// expiredSegments describes the segments at the front of a log that may be deleted.
+// expiredSegments describes the oldest segments of a log that may be deleted.
 type expiredSegments struct {
 	segments int
 	end      int64 // the offset after the last of these segments
@@ -305,9 +311,9 @@ func (r *retention) limits(mayRaiseStart bool) retentionLimits {
 	case !c.Delete || !mayRaiseStart:
 		return retentionLimits{}
 	case r.start.Load() < r.localStart():
-		// The log has archived offsets although its settings do not say that it is tiered. The settings
-		// may come from outdated metadata, so delete nothing. Only AdvanceStart and Archive.Dropped give
-		// up archived records.
+		// The log has archived offsets although it is not configured as tiered. The settings may
+		// come from outdated metadata, so delete nothing. Only AdvanceStart and
+		// ArchiveConfig.Dropped discard archived records.
 		return retentionLimits{}
 	default:
 		return retentionLimits{bytes: c.RetentionBytes, age: c.RetentionAge, below: noLimit}
@@ -397,7 +403,8 @@ func (r *retention) trashRemovedSegments(now time.Time) error {
 				return r.health.fail(err)
 			}
 		}
-		// Segments go oldest first, with a sync after each, so that a power cut leaves no gap.
+		// Segments are removed oldest first, with a sync after each, so that a power loss leaves no
+		// gap.
 		if err := r.dir().sync(); err != nil {
 			return r.health.syncDirFailed(err)
 		}
@@ -406,8 +413,8 @@ func (r *retention) trashRemovedSegments(now time.Time) error {
 }
 
 // dropOldSnapshots removes the producer snapshots below the first segment, which are of no use
-// without the batches after them. They are removed last, because a segment that comes back after a
-// power cut needs its snapshot.
+// without the batches after them. They are removed last, because a segment that reappears after a
+// power loss needs its snapshot.
 func (r *retention) dropOldSnapshots() error {
 	names, err := r.dir().snapshotFiles(0, r.segments.all()[0].base)
 	for _, f := range names {

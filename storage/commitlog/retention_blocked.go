@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// CleanupBlocker says why retention or compaction cannot shrink a log as configured. ApplyRetention updates it.
+// CleanupBlocker describes why retention or compaction cannot shrink a log as configured.
+// ApplyRetention updates it.
 type CleanupBlocker struct {
 	Reason   BlockReason
 	From, To int64     // offsets of the affected segments
@@ -90,7 +91,8 @@ func (r *retention) findBlocker(segs []*segment, now time.Time) (h *CleanupBlock
 	return h, nil
 }
 
-// blockerFor says why a segment that ends before offset end was not deleted; nil when it will be.
+// blockerFor returns the reason why a segment that ends before offset end was not deleted, or nil
+// if it is about to be deleted.
 func (r *retention) blockerFor(s *segment, end int64, now time.Time) (*CleanupBlocker, error) {
 	if end > r.hw.Load() {
 		return &CleanupBlocker{Reason: BlockedByReplicas, From: s.base}, nil
@@ -99,8 +101,9 @@ func (r *retention) blockerFor(s *segment, end int64, now time.Time) (*CleanupBl
 	written, fileErr := s.modified()
 	age := r.config.Load().RetentionAge
 	until := time.UnixMilli(t).Add(age)
-	// A segment that has expired by the wall clock waits for a clock in doubt, and a young one has only
-	// just exceeded retention.bytes.
+	// Timestamps are not the cause in two cases. A segment that has expired by the wall clock is
+	// waiting for the expiry time, which lags while a clock is suspect. And a young segment has
+	// only just exceeded retention.bytes.
 	isYoung := age < 0 || now.UnixMilli()-written <= age.Milliseconds()
 	if err := cmp.Or(timeErr, fileErr); err != nil || t < 0 || isYoung || !until.After(r.wallClockAtLeast(now)) {
 		return nil, err

@@ -8,7 +8,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// What keeps a log larger than its settings ask for is named, with how much it is and when it ends.
+// The log reports what keeps it larger than its settings allow, how many bytes are affected, and
+// when they will be deleted.
 func TestCleanupBlockerReportsReasonAndSize(t *testing.T) {
 	const day = 24 * time.Hour
 	fill := func(t *testing.T, l *Log, n int, stamp time.Time) {

@@ -2,10 +2,11 @@ package commitlog
 
 import "time"
 
-// Retention and compaction are given the time by which records expire. That time can stand years
-// behind while a clock is in doubt, so nothing is dated, rolled or delayed by it.
+// The caller passes retention and compaction the expiry time: the clock by which records expire. It
+// can lag by years while a broker's clock is suspect. So it only decides what has expired; write
+// times, segment rolls and delays use the wall clock.
 
-// wallClockAtLeast returns the wall clock, which is never behind the time of expiry.
+// wallClockAtLeast returns the wall clock, or the expiry time if that is later.
 func (s *state) wallClockAtLeast(expiry time.Time) time.Time {
 	if wall := s.o.Wall(); wall.After(expiry) {
 		return wall
@@ -13,8 +14,9 @@ func (s *state) wallClockAtLeast(expiry time.Time) time.Time {
 	return expiry
 }
 
-// excludeDowntime returns the time of expiry for what this broker has dated and keeps for term, less
-// the time in which no client could use it; see Options.Cutoff.
+// excludeDowntime returns the expiry time for state that this broker has timestamped itself and
+// keeps for the duration term, such as producers and tombstones. The time during which the cluster
+// was down, and no client could use that state, does not count; see Options.ExpiryCutoff.
 func (s *state) excludeDowntime(expiry time.Time, term time.Duration) time.Time {
 	if s.o.ExpiryCutoff == nil {
 		return expiry

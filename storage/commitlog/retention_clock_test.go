@@ -14,8 +14,8 @@ func TestTombstoneRetentionIgnoresClockSkewAndDowntime(t *testing.T) {
 		o.ExpiryCutoff = func(term time.Duration) time.Time { return fixture.T0.Add(ran - term) }
 	})
 	putAll(t, l, kv("k", "v"), kv("k", ""))
-	cleanLogAt(t, l, time.Unix(0, 0)) // the time of expiry stands far behind
-	compactAfter(t, l, 48)            // the cluster was off
+	cleanLogAt(t, l, time.Unix(0, 0)) // the expiry time lags far behind
+	compactAfter(t, l, 48)            // the cluster was down
 	wantRemovedBelow(t, l, 0)
 	ran = time.Hour
 	compactAfter(t, l, 49)

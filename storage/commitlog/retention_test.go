@@ -173,8 +173,8 @@ func TestSegmentRolling(t *testing.T) {
 	})
 }
 
-// What is written beside the batches finds no room. That takes nothing offline: the batches are read, the recovery point
-// waits, and a crash costs nothing.
+// The disk has no space for the epoch file. The log stays online and readable, the recovery point
+// does not advance, and a crash loses nothing.
 func TestFullDiskDuringEpochFileWriteKeepsLogOnline(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
@@ -220,8 +220,8 @@ func TestFullDiskDuringEpochFileWriteKeepsLogOnline(t *testing.T) {
 	}
 }
 
-// The disk fills up under an append. The batch is refused and gone; when there is room again the log goes on, without a
-// restart, and nothing is lost or there twice.
+// The disk fills up during an append. The batch is rejected and removed. Once there is space, the
+// log continues without a restart, and nothing is lost or duplicated.
 func TestAppendFailsOnFullDiskAndResumes(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
@@ -267,8 +267,8 @@ func TestAppendsAreRejectedAtDiskReserve(t *testing.T) {
 	mustAppend(t, l, fixture.Idempotent(0, 1, 1))
 }
 
-// A sync fails once: everything is refused from then on, the owner of the directory is told once, and no second sync
-// is tried, which would succeed.
+// A sync fails once. All later calls are rejected, the log directory is notified once, and no
+// second sync is attempted, although it would succeed.
 func TestFailedSyncIsNeverRetried(t *testing.T) {
 	faulty := vfs.NewFaulty(fixture.NewDisk(1))
 	var reported []error

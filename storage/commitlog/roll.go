@@ -11,14 +11,14 @@ import (
 )
 
 // A roll closes the active segment and starts a new one, when the active segment is too large or
-// too old or its index is full. It has two halves, so that an append need not wait for a sync.
+// too old or its index is full. It has two phases, so that an append need not wait for a sync.
 // rollLocked runs under the append lock: it writes the producer snapshot and creates the new file.
-// finishRolls does the slow rest later, at the next sync or from FinishRolls: it syncs the
+// finishRolls does the slow work later, at the next sync or from FinishRolls: it syncs the
 // directory, and then writes the old segment's index files.
 //
-// Between the two halves, the old segment's index stays in memory, and the recovery point does not
-// move into the new segment. A power loss may remove that whole segment. If the journal has some of
-// its records, the replay creates it again.
+// Between the two phases, the old segment's index stays in memory, and the recovery point does not
+// advance into the new segment. A power loss may remove that whole segment. If the journal has some
+// of its records, the replay of the journal recreates it.
 
 // rollLocked starts a new segment at base. It leaves syncs and index files to finishRolls. Failure to write the
 // snapshot is only logged, because it can be rebuilt.
@@ -42,7 +42,8 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 			return err
 		}
 	}
-	// A replay creates only a log's last segment, because retention may have deleted any other.
+	// A replay of the journal recreates only a log's last segment, because retention may have
+	// deleted any other. So the old segment's name must be durable before a new segment follows it.
 	if old.journaledSize.Load() > 0 && len(unfinishedRolls(w.segments.all())) > 0 {
 		if err := w.dir().sync(); err != nil {
 			return w.health.syncDirFailed(err)
@@ -96,9 +97,9 @@ func unfinishedRolls(segs []*segment) []*segment {
 }
 
 // finishRolls makes the names of new segments durable, and then writes the index files of the
-// segments before them. The order matters, because recovery takes an index without its segment for
-// damage. The caller holds state.syncing, and calls finishRolls before it syncs or removes any of
-// segs.
+// segments before them. The order matters, because recovery treats an index without its segment as
+// corruption. The caller holds state.syncing, and calls finishRolls before it syncs or removes any
+// of segs.
 func (s *state) finishRolls(segs []*segment) error {
 	rolled := unfinishedRolls(segs)
 	if len(rolled) == 0 {
@@ -110,8 +111,8 @@ func (s *state) finishRolls(segs []*segment) error {
 	for _, old := range rolled {
 		// Frees reserved blocks; rollLocked has removed the padding.
 		_ = old.trim()
-		// Sync the truncation of the padding too, or a power cut could bring the zeros back below the
-		// recovery point, where recovery does not look.
+		// Sync the truncation of the padding too. Otherwise a power loss could restore the zeros
+		// below the recovery point, where recovery does not check.
 		old.unsynced.Store(true)
 		if old.base < segs[segmentOf(segs, s.synced.Load())].base { // later syncs begin after this segment
 			if err := old.sync(); err != nil {
@@ -159,7 +160,7 @@ func (w *writer) fits(s *segment, pending int, b batch.Batch, last int64, now ti
 
 // exceedsSegmentAge reports whether the active segment is older than segment.ms. It compares the
 // timestamp of the segment's first batch with maxTime, that of the next batch. If either is
-// missing, it goes by the clock.
+// missing, it uses the wall clock.
 func (w *writer) exceedsSegmentAge(s *segment, maxTime int64, now time.Time) bool {
 	c := w.config.Load()
 	limit := c.segmentAge(s).Milliseconds()

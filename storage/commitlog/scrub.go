@@ -8,14 +8,14 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Scrubbing finds damage before a client needs the records. Recovery verifies only the batches above
-// the recovery point, so a flipped bit in a segment that nobody reads could otherwise go unnoticed
-// until the last good replica is gone.
+// Scrubbing finds corruption before a client needs the records. Recovery verifies only the batches
+// above the recovery point, so a flipped bit in a segment that nobody reads could otherwise go
+// unnoticed until the last good replica is gone.
 //
 // The scrubber only reads. It takes no lock of the log, so it can be throttled freely, and it skips
-// a segment that is replaced under it. It leaves the remedy to the log's owner. Checksums cannot
-// show that two replicas hold different batches, so it also hands out a Sum of each intact range
-// for comparison.
+// a segment that is replaced concurrently. It leaves the repair to the log's owner. Batch checksums
+// cannot show that two replicas hold different batches, so it also reports a RangeChecksum of each
+// intact range for comparison.
 
 // Corruption is a range of a log whose bytes have changed since they were written.
 type Corruption struct {
@@ -23,8 +23,8 @@ type Corruption struct {
 	Err      error // a *CorruptError
 }
 
-// KnownCorruption returns the damage that the scrubber, compaction or a read has found, or nil.
-// TruncateFully clears it, and so does the deletion of the damaged segments.
+// KnownCorruption returns the corruption that the scrubber, compaction or a read has found, or nil.
+// TruncateFully clears it, and so does the deletion of the corrupt segments.
 func (l *Log) KnownCorruption() *Corruption {
 	d := l.corruption.Load()
 	if d != nil && d.From < d.To && l.segments.loaded() && l.segments.all()[0].base >= d.To {
@@ -34,18 +34,18 @@ func (l *Log) KnownCorruption() *Corruption {
 	return d
 }
 
-// MarkCorrupt records damage and reports whether the log had no known damage before.
+// MarkCorrupt records corruption and reports whether the log had no known corruption before.
 func (l *Log) MarkCorrupt(d Corruption) bool { return l.corruption.CompareAndSwap(nil, &d) }
 
 // ScrubHooks throttle and observe Log.Scrub.
 type ScrubHooks struct {
-	Throttle func(bytes int64) error // returns when the next bytes may be read
+	Throttle func(bytes int64) error // blocks until the next bytes may be read
 	Verified func(RangeChecksum)     // receives each intact range
 	Active   bool                    // also verify what the active segment has so far
 }
 
-// Scrub verifies the checksums of all closed segments and returns the first damage. It skips a log that has failed or is
-// known to be damaged, and stops without an error when ctx ends.
+// Scrub verifies the checksums of all closed segments and returns the first corruption. It skips a
+// log that has failed or is known to be corrupt, and stops without an error when ctx ends.
 func (l *Log) Scrub(ctx context.Context, w ScrubHooks) (*Corruption, error) {
 	if l.Size() == 0 || l.KnownCorruption() != nil || l.Load() != nil {
 		return nil, nil

@@ -18,7 +18,8 @@ import (
 // An index is only a cache of the log. Its files have no checksum and are not always synced, so
 // they are never trusted: loading compares their last entries with the log and adds what is
 // missing, and a search by offset checks its entry against the batch that it points to. A wrong
-// index is rebuilt, and is never damage. If the files cannot be written, the index stays in memory.
+// index is rebuilt, and never makes the log count as corrupt. If the files cannot be written, the
+// index stays in memory.
 
 var errShortIndex = errors.New("the index file is shorter than it was when it was loaded")
 
@@ -119,12 +120,12 @@ func (s *segment) loadIndex(f vfs.File, size int64) (*memIndex, error) {
 	return x, err
 }
 
-// readIndex reads the valid entries of the index files and returns the position from which the log must be scanned for the
-// rest.
+// readIndex reads the valid entries of the index files and returns the position from which the log
+// must be scanned for the rest.
 //
-// Either file may have lost its end, so only the part that both cover is used, unless they are
-// sealed (see segment_index_seal.go). Only entries below offset trustBelow are used. That is the recovery
-// point after a crash, the new end after a truncation, and otherwise noLimit.
+// Either file may be truncated, so only the part that both cover is used, unless they are sealed
+// (see segment_index_seal.go). Only entries below offset trustBelow are used. That is the recovery
+// point after a crash, the new log end after a truncation, and otherwise noLimit.
 func (s *segment) readIndex(f vfs.File, size, trustBelow int64) (*memIndex, int64, error) {
 	x := newMemIndex()
 	if trustBelow <= s.base || s.tooSmallForEntry(size) {
@@ -201,8 +202,8 @@ func (s *segment) indexMatchesLog(f vfs.File, offsets []files.OffsetEntry, size 
 }
 
 // extendIndex adds the batches between the file positions pos and size to the index x. The batch at
-// pos has an entry already, unless pos is 0, and its base offset is at least next. extend returns
-// how far it came, even with an error.
+// pos has an entry already, unless pos is 0, and its base offset is at least next. It returns the
+// end of the last valid batch, even with an error.
 func (s *segment) extendIndex(x *memIndex, f vfs.File, pos, next, size int64) (tail, error) {
 	sc := newScan(f, s.path, pos, size, next, recoverChunk)
 	defer sc.close()
@@ -281,7 +282,7 @@ func (s *segment) indexMapping(suffix string, size int) *resource[vfs.Mapping] {
 		if err != nil {
 			return nil, err
 		}
-		defer func() { _ = f.Close() }() // the mapping outlives the descriptor
+		defer func() { _ = f.Close() }() // the mapping stays valid after the file is closed
 		if n, err := f.Size(); err != nil || n < int64(size) {
 			return nil, errors.Join(err, errShortIndex)
 		}
@@ -293,8 +294,8 @@ func (s *segment) indexMapping(suffix string, size int) *resource[vfs.Mapping] {
 type writtenEntries struct {
 	offsets, times int
 	made           bool
-	// found says that the index files exist from an earlier run. They need no update while the segment
-	// is too small for an index entry.
+	// found indicates that the index files exist from an earlier run. They need no update while the
+	// segment is too small for an index entry.
 	found bool
 }
 

@@ -9,13 +9,13 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Searches by time, retention, compaction and tiering ask every segment for its largest timestamp,
+// Searches by time, retention, compaction and tiering need the largest timestamp of every segment,
 // and opening a log looks up the first batch of each leader epoch. Loading the indexes for that
-// would read gigabytes after each start. So these read single entries from the files, check them
-// against their batches, and walk the few batches behind them. If anything is in doubt, the whole
-// index is loaded after all, which also repairs it.
+// would read gigabytes after each restart. So these operations only peek: they read single entries
+// from the index files, check them against their batches, and scan the few batches that follow. If
+// any check fails, the whole index is loaded, which also repairs it.
 
-// maxPeeks is the number of searches from which it pays to load a segment's index.
+// maxPeeks is the number of searches after which it is cheaper to load a segment's index.
 const maxPeeks = 32
 
 // findOnce is like find, for a segment that will probably not be searched again.
@@ -64,7 +64,7 @@ func (s *segment) knownMaxTime() (files.TimeEntry, bool) {
 	return files.TimeEntry{}, false
 }
 
-// peekMaxTime tries to make the largest timestamp known without loading the index.
+// peekMaxTime tries to determine and cache the largest timestamp without loading the index.
 func (s *segment) peekMaxTime() (bool, error) {
 	f, err := s.file.acquire()
 	if err != nil {
@@ -94,8 +94,9 @@ func (s *segment) peekMaxTime() (bool, error) {
 	return ok, nil
 }
 
-// maxTimeAfter raises ends.max by the batches from an index entry on. It gives up where the offset
-// index should long have had another entry.
+// maxTimeAfter returns the largest timestamp among ends.max and the batches that begin at an index
+// entry or later. It returns false if the scan gets far beyond the last offset entry, because the
+// index must then be incomplete.
 func (s *segment) maxTimeAfter(f vfs.File, from files.OffsetEntry, ends indexEnds) (files.TimeEntry, bool) {
 	sc := newScan(f, s.path, int64(from.Pos), s.size.Load(), s.base, lookupChunk)
 	defer sc.close()
@@ -112,7 +113,7 @@ func (s *segment) maxTimeAfter(f vfs.File, from files.OffsetEntry, ends indexEnd
 	}
 }
 
-// indexEnds is what the ends of a segment's index files claim.
+// indexEnds holds the last entries of a segment's index files, which are not verified yet.
 type indexEnds struct {
 	max       files.TimeEntry   // the last time entry; its timestamp is -1 if there is none
 	beforeMax files.OffsetEntry // the last offset entry at or before max; zero for none

@@ -8,25 +8,26 @@ import (
 )
 
 // A time index gets no entry while the largest timestamp stays the same. So one that ends long
-// before the offset index is either complete, or has lost its end: index files are not always
-// synced, and Kafka's format has no checksum. Only a walk through the rest of the segment tells
-// which, and a wrong guess would let retention delete records early.
+// before the offset index is either complete or truncated: index files are not always synced, and
+// Kafka's format has no checksum. Only a scan of the rest of the segment can distinguish the two
+// cases, and a wrong guess would let retention delete records early.
 //
-// A seal spares that walk. It is a checksum of the entries of both files, taken when they are known
-// to be complete: at a roll, a clean stop, a compaction, or after such a walk. It is stored as the
-// nanoseconds of the time index's modification time. That needs no space and no sync, goes with the
-// file, and leaves the files as Kafka writes them. If either file changes in any way, or is copied
-// without its times, or if the file system rounds them, the segment is walked again.
+// A seal avoids that scan. It is a checksum of the entries of both files, taken when they are known
+// to be complete: at a roll, a clean shutdown, a compaction, or after such a scan. It is stored as
+// the nanoseconds of the time index's modification time. That needs no space and no sync, is
+// renamed and deleted with the file, and leaves the content as Kafka writes it. If either file
+// changes in any way, or is copied without its modification time, or if the file system rounds that
+// time, the segment is scanned again.
 //
 // The offset index's modification time holds a second seal, of only the last entry of each file. It
-// vouches for the largest timestamp to a reader that does not load the files.
+// confirms the largest timestamp for a reader that does not load the files.
 
 // minSealBytes is how many bytes a load would have to scan after the time index's last entry before
 // the index gets a checksum (a seal) that saves that scan.
 const minSealBytes = 256 << 10
 
-// indexChecksum returns the checksum that proves a segment's index files complete. needed is false
-// if scanning the segment is so cheap that the index needs no checksum.
+// indexChecksum returns the checksum that confirms that a segment's index files are complete.
+// needed is false if scanning the segment is so cheap that the index needs no checksum.
 func indexChecksum(offsets []files.OffsetEntry, times []files.TimeEntry) (nanos int, needed bool) {
 	if len(offsets) == 0 {
 		return 0, false

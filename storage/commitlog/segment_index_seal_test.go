@@ -18,7 +18,7 @@ const (
 
 func largeSegments(o *Options) { o.Config.SegmentBytes, o.Config.IndexIntervalBytes = 1<<30, 4096 }
 
-// fillWithTimes writes batches whose timestamps lie so many milliseconds after T0.
+// fillWithTimes writes batches whose timestamps lie the given number of milliseconds after T0.
 func fillWithTimes(t *testing.T, l *Log, after func(i int64) int64) {
 	for i := range int64(sealBatches) {
 		mustAppend(t, l, fixture.Spec{Size: 2000, Time: fixture.T0.UnixMilli() + after(i)})
@@ -94,8 +94,8 @@ func TestFirstReadDoesNotScanSegment(t *testing.T) {
 	}
 }
 
-// The entry that is lost is the only sign of the largest timestamp. The file keeps its time, as it
-// may after a power cut.
+// The lost entry is the only record of the largest timestamp. The file keeps its modification time,
+// as it may after a power loss.
 func TestTruncatedTimeIndexIsNotTrusted(t *testing.T) {
 	for _, rolled := range []bool{false, true} {
 		for _, kept := range []int{0, files.TimeEntrySize, files.TimeEntrySize + 5} {

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// What a reader has seen of an array stays as it is while the array grows.
+// A reader's view of the array does not change while the array grows.
 func TestAppendOnlyViewsAreStableWhileArrayGrows(t *testing.T) {
 	var a appendOnly[int]
 	done := make(chan struct{})

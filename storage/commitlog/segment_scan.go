@@ -17,10 +17,11 @@ const (
 	recoverChunk = 256 << 10 // read size for a whole segment
 )
 
-// scan walks the batches of a segment file between two positions. It uses pread, because a page fault on a cold mapping
-// would block a processor.
+// scan walks the batches of a segment file between two positions. It uses pread, because a page
+// fault on an uncached mapping would block one of the Go scheduler's processors.
 //
-// It reports every invalid batch as a *files.CorruptError. The caller decides whether that is damage or a torn tail.
+// It reports every invalid batch as a *files.CorruptError. The caller decides whether that is
+// corruption or a torn tail.
 type scan struct {
 	f    vfs.File
 	path string
@@ -156,7 +157,7 @@ func (s *scan) verifiedBatch() (batch.Batch, error) {
 	return b, err
 }
 
-// verifiedBatchBelow returns the verified batch at pos, like verifiedBatch. It also refuses a batch
+// verifiedBatchBelow returns the verified batch at pos, like verifiedBatch. It also rejects a batch
 // that reaches offset end, where the next segment begins.
 func (s *scan) verifiedBatchBelow(end int64) (batch.Batch, error) {
 	b, err := s.verifiedBatch()

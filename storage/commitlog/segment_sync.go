@@ -13,8 +13,8 @@ import (
 )
 
 // syncIfDirty calls do if the dirty flag is set. Writers set the flag after they write, and it is
-// cleared before the sync, so no write is missed. A failure sets it again, because a sync that
-// failed for lack of a descriptor is retried.
+// cleared before the sync, so no write is missed. A failure sets it again, because a sync that ran
+// out of file descriptors is retried.
 func syncIfDirty(dirty *atomic.Bool, do func() error) error {
 	if !dirty.Swap(false) {
 		return nil
@@ -58,8 +58,8 @@ func (s *segment) takeDirtyRange() dirtyRange {
 	return dirtyRange{s, max(0, size-s.unsyncedBytes.Swap(0)), size}
 }
 
-// writeBack writes the bytes in turns, before a sync. If the file cannot be opened, it leaves them
-// to that sync.
+// writeBack writes the bytes to the disk in chunks through the I/O scheduler, before a sync. If the
+// file cannot be opened, it leaves them to that sync.
 func (r dirtyRange) writeBack() error {
 	if f, err := r.s.file.acquire(); err == nil {
 		defer r.s.file.release()

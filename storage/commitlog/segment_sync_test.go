@@ -56,7 +56,7 @@ func TestIncrementalSyncSurvivesPowerLoss(t *testing.T) {
 				disk.SetHook(func(op vfs.Op) *vfs.Fault {
 					if isLogSync(op) {
 						steps++
-						mustAppend(t, l, fixture.Spec{}) // does not wait, and is not promised
+						mustAppend(t, l, fixture.Spec{}) // does not wait, and this sync does not cover it
 					}
 					return nil
 				})
@@ -84,7 +84,7 @@ func TestPrefixSyncSurvivesPowerLoss(t *testing.T) {
 		end := mustAppend(t, l, fixture.Spec{Size: 45_000}).End
 		disk.SetHook(func(op vfs.Op) *vfs.Fault {
 			if isLogSync(op) {
-				mustAppend(t, l, fixture.Spec{Size: 20_000}) // too much for the sync to take along
+				mustAppend(t, l, fixture.Spec{Size: 20_000}) // too large for the running sync to include
 			}
 			return nil
 		})
@@ -117,7 +117,7 @@ func TestFailedIncrementalSyncTakesLogOffline(t *testing.T) {
 	}
 }
 
-// XFS writes all of a file's unsynced bytes at once when it is truncated.
+// XFS writes all of a file's unsynced bytes in one burst when the file is truncated.
 func TestARolledSegmentIsWrittenBackBeforeItIsTruncated(t *testing.T) {
 	disk := vfs.NewFaulty(fixture.NewDisk(1))
 	l := openTest(t, disk, inSteps, with(func(c *Config) { c.Delete, c.RetentionBytes = true, 4<<20 })) // rolls at 1 MiB

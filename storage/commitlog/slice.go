@@ -21,7 +21,7 @@ type Slice struct {
 	view   *mapping            // the mapping that Mapped has acquired, or nil
 	pos    int64
 	n      int
-	queue  *iosched.Queue // of the file's disk; may be nil
+	queue  *iosched.Queue // I/O scheduler of the file's disk; may be nil
 	cold   bool           // the bytes are probably not in the page cache
 
 	available int32
@@ -34,8 +34,8 @@ func MemorySlice(buffer *[]byte, at, n int) Slice { return Slice{memory: buffer,
 // MaxAvailable is the result of Available if more segments follow. No fetch can ask for more.
 const MaxAvailable = math.MaxInt32
 
-// Available returns how many bytes Log.Read found from the Slice's start on, before its limits cut
-// the Slice short. A fetch that waits for a minimum counts these.
+// Available returns how many bytes were readable from the start of the Slice, before Log.Read
+// applied its size limits. A fetch compares this number with its minimum size.
 func (s *Slice) Available() int { return int(s.available) }
 
 // HeapBytes returns how many bytes of memory the Slice keeps from being garbage-collected. It is 0 for a
@@ -132,9 +132,9 @@ func (s *segment) offsetAfter(pos, from, before int64) int64 {
 	return before
 }
 
-// Subslice returns the n bytes of s that begin at index at. The result holds the file open by itself,
-// and must be released too. A part of a Slice in memory is a copy, so that it does not keep the
-// whole buffer alive.
+// Subslice returns the n bytes of s that begin at index at. The result holds its own reference to
+// the file, and must be released too. If s is in memory, the result is a copy, so that it does not
+// keep the whole buffer alive.
 func (s *Slice) Subslice(at, n int) Slice {
 	if s.memory != nil {
 		return MemorySlice(new(bytes.Clone(s.bytes()[at:at+n])), 0, n)
@@ -143,7 +143,7 @@ func (s *Slice) Subslice(at, n int) Slice {
 	return Slice{file: s.file, pos: s.pos + int64(at), n: n}
 }
 
-// Extend appends to s the n bytes of o that begin at index at. s must come from Part. Extend
+// Extend appends to s the n bytes of o that begin at index at. s must come from Subslice. Extend
 // returns false and does nothing unless these bytes directly follow s in the same file, or both
 // slices are in memory.
 func (s *Slice) Extend(o *Slice, at, n int) bool {
@@ -178,11 +178,12 @@ func (s *Slice) ReadAt(p []byte, at int64) (int, error) {
 	return n, err
 }
 
-// TrimToBatches cuts s after its last whole batch, and returns the offset at which a reader of s
-// goes on. from and before are the offsets with which s was read. If the result is false, the batches
-// could not be walked, and s is unchanged.
+// TrimToBatches shortens s to end after its last whole batch, and returns the offset at which a
+// reader of s continues. from and before are the offsets with which s was read. If the result is
+// false, the batches could not be scanned, and s is unchanged.
 //
-// The offset is only a hint, since it rests on headers and an index without checksums.
+// The offset is only a hint, because it is derived from headers and an index whose checksums are
+// not verified.
 func (l *Log) TrimToBatches(s *Slice, from, before int64) (next int64, ok bool) {
 	if s.n == s.Available() {
 		return before, true
@@ -212,8 +213,8 @@ func (s *segment) trimToBatches(slice *Slice, from, before int64) (next int64, o
 	return sc.next, true
 }
 
-// indexedBelow returns the position of a late batch that ends at or below position cut, or 0. It
-// looks at the offsets in [from, before).
+// indexedBelow returns the position of an indexed batch that ends at or shortly before position
+// cut, or 0. It searches the offsets in [from, before).
 func (s *segment) indexedBelow(cut, from, before int64) int64 {
 	above := from + int64(sort.Search(int(min(before-from, MaxAvailable)), func(i int) bool {
 		e, _, err := s.lookup(from + int64(i) - s.base)

@@ -61,7 +61,7 @@ func (s *Slice) WriteTo(w io.Writer) (sent int64, err error) {
 	return s.copyTo(w, sent)
 }
 
-// SendfileDisabler is a vfs.File that is told when its file system refuses sendfile.
+// SendfileDisabler is a vfs.File that is notified when its file system does not support sendfile.
 type SendfileDisabler interface {
 	DisableSendfile(cause error)
 	SendfileDisabled() bool
@@ -167,8 +167,8 @@ func (s *Slice) writeCold(w io.Writer) (sent int64, err error) {
 	return sent, err
 }
 
-// load lets a reader of old records wait for its turn on the disk, before it uses the n bytes from
-// index at on.
+// load reads the n bytes at index at into the page cache through the I/O scheduler, if the Slice is
+// not cached. It is called before those bytes are used.
 func (s *Slice) load(at int64, n int) {
 	if s.cold {
 		s.queue.Prefetch(iopolicy.ColdRead, s.file.v, s.pos+at, int64(n))

@@ -12,15 +12,15 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// The producer state (sequences, epochs and open transactions) follows from the log's batches, but
-// reading the whole log at each start would take too long. A producer snapshot stores the state as
-// of one offset. One is written at each roll, at Close, by a sync once the active segment has
-// grown by snapshotBytes, and when producers have gone idle (idle_producers.go). Recovery and
+// The producer state (sequences, epochs and open transactions) is derived from the log's batches,
+// but reading the whole log at every startup would take too long. A producer snapshot stores the
+// state as of one offset. One is written at each roll, at Close, by a sync once the active segment
+// has grown by snapshotBytes, and when producers have become idle (idle_producers.go). Recovery and
 // truncation load the newest usable snapshot and apply the batches after it.
 //
-// A snapshot is a cache, so it is not synced, and a damaged one is skipped for an older one. The
-// exception is the snapshot at the first segment, whose batches are gone: retention syncs it before
-// it deletes them.
+// A snapshot is a cache, so it is not synced, and if one is corrupt an older one is used. The
+// exception is the snapshot at the first segment, because the batches that it covers are gone:
+// retention syncs it before it deletes them.
 
 // writeSnapshotLocked writes the producer state as of offset, which is the log's end. It is not synced here.
 func (w *writer) writeSnapshotLocked(offset int64) error {

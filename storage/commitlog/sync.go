@@ -6,13 +6,13 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// syncer makes appends durable and moves the recovery point. Its methods need state.syncing.
+// syncer makes appends durable and advances the recovery point. Its methods require state.syncing.
 //
-// A sync holds the append lock only for a moment, to note the log's end, so appends go on while it
-// waits for the disk. It then finishes rolls, syncs the segments from the recovery point on, and
-// writes the epoch file. Only after all that does the recovery point move to the noted end, because
-// recovery trusts everything below it without reading it. When to sync is mostly the caller's
-// decision; see also SharedSync, JournalSync and package iosched.
+// A sync holds the append lock only briefly, to record the log end, so appends continue while it
+// waits for the disk. It then finishes rolls, syncs the segments above the recovery point, and
+// writes the epoch file. Only then does the recovery point advance to the recorded end, because
+// recovery trusts everything below it without reading it. The caller mostly decides when to sync;
+// see also SharedSync, JournalSync and iosched.Queue.
 type syncer struct {
 	*state
 	writer   *writer
@@ -81,8 +81,8 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 	return true, nil
 }
 
-// writeBackRolled writes newly closed segments to the disk in turns. finishRolls truncates them, for
-// which XFS would write all their bytes at once.
+// writeBackRolled writes newly closed segments to the disk in chunks, through the I/O scheduler.
+// finishRolls truncates them, which would make XFS write all their unsynced bytes in one burst.
 func (sy *syncer) writeBackRolled(segs []*segment) error {
 	if sy.dir().queue == nil || sy.config.Load().appendsSync() {
 		return nil
@@ -105,8 +105,8 @@ func (sy *syncer) moveRecoveryPoint(run *runningSync, snapshot []byte) {
 	sy.writer.writeInterimSnapshot(run.end.offset, snapshot)
 }
 
-// syncFailed takes the log offline. But if the error is a lack of file descriptors, it leaves the
-// work to the next sync.
+// syncFailed takes the log offline. But if the process has only run out of file descriptors, it
+// leaves the work to the next sync.
 func (sy *syncer) syncFailed(since int64, err error) error {
 	if files.IsOutOfDescriptors(err) {
 		return sy.markUnsyncedAgain(since, err)

@@ -8,14 +8,14 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// JournalSync is one log's part in a commit of its directory's journal; see the package journal. It
-// moves SyncedEnd, and leaves the recovery point and all files of the log as they are. Recovery
+// JournalSync is one log's part in a commit of its log directory's journal; see package journal. It
+// advances SyncedEnd, and leaves the recovery point and all files of the log unchanged. Recovery
 // rebuilds indexes, epochs and producers from the batches, as after any crash. The bytes are read
 // back from the page cache, so an append does no extra work.
 //
-// It runs beside a sync of the segments and beside earlier commits, and covers only the bytes that
-// follow those commits. So the parts of a log must finish in order, and once one fails, all that
-// have begun since must fail too.
+// It runs concurrently with a sync of the segments and with earlier commits, and covers only the
+// bytes that follow those commits. So the JournalSyncs of one log must finish in order, and once
+// one fails, all that have begun since must fail too.
 //
 // The caller calls Begin and then Finish, which may run on another goroutine. Notify comes last,
 // when nothing is locked, because it runs a callback.
@@ -58,7 +58,8 @@ func (p *JournalSync) takeRanges(maxBytes int64) bool {
 	defer l.writer.mu.Unlock()
 	segs := l.segments.all()
 	active, durable := segs[len(segs)-1], l.durable.Load()
-	// A replay can create a log's last segment again, but no earlier one; see rollLocked.
+	// A replay of the journal can recreate a log's last segment, but no earlier one; see
+	// rollLocked.
 	if len(unfinishedRolls(segs)) > 1 || len(segs) > 1 && durable < segs[len(segs)-2].base {
 		return false
 	}

@@ -23,7 +23,8 @@ type SharedSync struct {
 	dirty    []dirtyRange
 }
 
-// minWriteBack is the size below which a write of its own would cost more than it spares others.
+// minWriteBack is the size below which a separate write-back would cost more than it saves other
+// users of the disk.
 const minWriteBack = 32 << 10
 
 // BeginSharedSync prepares a log for a shared sync: it writes its indexes and epochs. dir is the
@@ -95,8 +96,9 @@ func (sy *syncer) postpone(p *SharedSync) {
 	}
 }
 
-// WriteBack writes the log's records to the disk in turns, before SyncFileSystem would write those of
-// all logs at once. An error is that of a failed sync, and goes to Finish.
+// WriteBack writes the log's records to the disk in chunks, through the I/O scheduler, because
+// SyncFileSystem would write those of all logs in one burst. An error counts as a failed sync, and
+// must be passed to Finish.
 func (p *SharedSync) WriteBack() error {
 	for _, r := range p.dirty {
 		if err := r.writeBack(); err != nil {

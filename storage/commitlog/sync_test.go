@@ -13,8 +13,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// An append starts during a sync, and its write lands after that sync has passed the file. The next sync must not take the
-// file for clean.
+// An append starts during a sync, and its write lands after that sync has passed the file. The next
+// sync must not treat the file as clean.
 func TestWriteDuringSyncIsCoveredByNextSync(t *testing.T) {
 	for _, suffix := range []string{files.SuffixLog, files.SuffixTxn} {
 		t.Run(suffix, func(t *testing.T) {
@@ -25,7 +25,7 @@ func TestWriteDuringSyncIsCoveredByNextSync(t *testing.T) {
 				mustAppend(t, l, fixture.Transactional(fixture.Idempotent(0, 0, 1)))
 				disk.SetHook(func(op vfs.Op) *vfs.Fault {
 					if op.Kind == vfs.Write && strings.HasSuffix(op.Path, name) {
-						if err := l.syncer.syncSegments(l.segments.all()); err != nil { // the part that runs beside appends
+						if err := l.syncer.syncSegments(l.segments.all()); err != nil { // the part that runs concurrently with appends
 							t.Error(err)
 						}
 					}

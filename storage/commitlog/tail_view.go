@@ -9,15 +9,15 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// TailView is the end of a log, from some batch on. It has the marker of each of its transactions
-// that has ended, so it can be read without the rest.
+// TailView is the tail of a log, from some batch to the log end. It includes the marker of each of
+// its transactions that has ended, so it can be read without the rest of the log.
 type TailView struct {
 	segments []*segment
 	first    locatedBatch
 	Bytes    int64
 }
 
-// TailFrom finds the batches that have offsets from the given one on.
+// TailFrom returns a view of the batches that contain offsets at or above from.
 func TailFrom(l *Log, from int64) (TailView, error) {
 	if err := l.Load(); err != nil {
 		return TailView{}, err
@@ -63,7 +63,7 @@ func (s *segment) copyFrom(ctx context.Context, pos int64, fsys vfs.FS, path str
 	if err != nil {
 		return err
 	}
-	const step = 16 << 20 // a sync of more could be taken for a stall of the disk
+	const step = 16 << 20 // a larger sync could be mistaken for a disk stall
 	for at, size := pos, s.size.Load(); at < size && err == nil; at += step {
 		err = errors.Join(files.CopyRange(from, to, at, min(at+step, size), at-pos), to.Sync(), ctx.Err())
 	}

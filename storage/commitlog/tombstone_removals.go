@@ -12,26 +12,27 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// suffixRemoved is the suffix of the empty file whose name stores TombstoneRemovals.below, as a segment's
-// name stores its base offset. It ends in .tmp on purpose: earlier versions compact without raising
-// the offset, and they delete .tmp files when they load a log. So the file is never out of date,
-// only missing.
+// suffixRemoved is the suffix of the empty file whose name stores TombstoneRemovals.below, as a
+// segment's name stores its base offset. It ends in .tmp on purpose: earlier versions compact
+// without raising the offset, and they delete .tmp files when they load a log. So the file is never
+// out of date, only missing.
 const suffixRemoved = ".removed" + files.SuffixTmp
 
-// TombstoneRemovals records how far compaction has removed tombstones and transaction markers from a log.
+// TombstoneRemovals records the removal offset of a log: the offset below which compaction has
+// removed tombstones and transaction markers.
 //
 // A replica that has a record and never receives its tombstone or marker keeps a deleted key, or an
-// open transaction, for ever. So a leader sends the offset and the version from Get with every
-// fetch response, and package replication decides whether the follower must copy the log again. The
+// open transaction, indefinitely. So a leader sends the offset and the version from Get with every
+// fetch response, and the replication logic decides whether the follower must rebuild its log. The
 // offset is durable before anything is removed, so a restart cannot hide a removal.
 type TombstoneRemovals struct {
 	log *Log
 
-	// below is one past the highest offset of a removed tombstone or marker. A follower takes this
-	// offset from its leader before it appends the records around the gap. So the offset lies above
-	// the log's end while the follower is still copying.
+	// below is the removal offset: one past the highest offset of a removed tombstone or marker. A
+	// follower takes this offset from its leader before it appends the records around the gap. So
+	// the offset lies above the log end while the follower is still catching up.
 	below atomic.Int64
-	// the leader's removal version in the last copied response; 0 for none
+	// the leader's removal version in the last appended fetch response; 0 for none
 	inheritedVersion atomic.Int64
 	keepFrom         atomic.Pointer[func() int64]
 
@@ -48,8 +49,8 @@ type TombstoneRemovals struct {
 	}
 }
 
-// TombstoneRemovals returns the state that says how far compaction has removed tombstones and transaction
-// markers from the log.
+// TombstoneRemovals returns the state that tracks how far compaction has removed tombstones and
+// transaction markers from the log.
 func (l *Log) TombstoneRemovals() *TombstoneRemovals { return l.removals }
 
 // Get returns one past the highest offset at which a tombstone or marker may be missing, and a
@@ -61,9 +62,9 @@ func (r *TombstoneRemovals) Get() (below, version int64) {
 	return min(r.below.Load(), r.log.End()), r.version.n
 }
 
-// InheritFromLeader must be called before a follower appends a fetch response. If the response has records
-// from below the leader's removal offset (see Get), below is that offset, and otherwise 0. version
-// is the leader's version, which InheritedVersion returns later.
+// InheritFromLeader must be called before a follower appends a fetch response. If the response has
+// records from below the leader's removal offset (see Get), below is that offset, and otherwise 0.
+// version is the leader's removal version, which InheritedVersion returns later.
 func (r *TombstoneRemovals) InheritFromLeader(below, version int64) error {
 	if below > 0 {
 		l := r.log
@@ -83,12 +84,13 @@ func (r *TombstoneRemovals) InheritFromLeader(below, version int64) error {
 	return nil
 }
 
-// InheritedVersion returns the leader's removal version that was last passed to InheritFromLeader. It is 0 after a
-// restart or a truncation.
+// InheritedVersion returns the leader's removal version that was last passed to InheritFromLeader.
+// It is 0 after a restart or a truncation.
 func (r *TombstoneRemovals) InheritedVersion() int64 { return r.inheritedVersion.Load() }
 
-// CompactedBelow returns the offset below which this log may lack records because later records replaced
-// them, by compaction here or on the leader from which it was copied. The log must be loaded.
+// CompactedBelow returns the offset below which superseded records may be missing from this log,
+// because of compaction either here or on the leader from which it was replicated. The log must be
+// loaded.
 func (r *TombstoneRemovals) CompactedBelow() int64 {
 	l := r.log
 	// Only committed records are compacted. But in a log that Kafka wrote, gaps are recorded as
@@ -136,9 +138,9 @@ func (r *TombstoneRemovals) load(found int64, tracked bool) error {
 	return nil
 }
 
-// raise stores a new offset below which tombstones were removed, unless a higher one is known.
-// raise(0) only ensures that the file exists. It must precede anything that changes the result of
-// CompactedBelow, or the next start would estimate the offset from that result.
+// raise stores a new removal offset, unless a higher one is known. raise(0) only ensures that the
+// file exists. It must precede anything that changes the result of CompactedBelow, because without
+// the file the offset would be estimated from that result after a restart.
 func (r *TombstoneRemovals) raise(below int64) error {
 	r.file.Lock()
 	defer r.file.Unlock()

@@ -16,7 +16,8 @@ func kv(key, value string) fixture.KV { return fixture.KV{Key: key, Value: value
 
 func tracked(o *Options) { o.GapsTracked = true }
 
-// compactAfter writes another key, so that there is something to do, and compacts so many hours after T0.
+// compactAfter writes another key, so that the log is dirty, and compacts it the given number of
+// hours after T0.
 func compactAfter(t *testing.T, l *Log, hours int) {
 	t.Helper()
 	otherKey := fixture.KVBatch{Records: []fixture.KV{kv("other", "x")}}.Build()
@@ -35,7 +36,7 @@ func wantRemovedBelow(t *testing.T, l *Log, want int64) (version int64) {
 	return version
 }
 
-// replicateLog appends to a follower what the leader has from its end on.
+// replicateLog appends to a follower the leader's records from the follower's log end.
 func replicateLog(t *testing.T, follower, leader *Log) {
 	t.Helper()
 	for _, b := range logtest.ReadAll(t, leader, follower.End()) {
@@ -90,7 +91,7 @@ func TestCompactionKeepsTombstonesThatAFollowerNeeds(t *testing.T) {
 	wantRemovedBelow(t, l, 3)
 }
 
-// The power fails at every step of the pass that removes a tombstone.
+// Power is lost at every step of the pass that removes a tombstone.
 func TestRemovalIsRecordedBeforeItIsDurable(t *testing.T) {
 	for n, done := 1, false; !done; n++ {
 		disk := fixture.NewDisk(uint64(n))
@@ -115,7 +116,8 @@ func TestRemovalIsRecordedBeforeItIsDurable(t *testing.T) {
 	}
 }
 
-// Earlier releases delete the file when they load the log. Kafka leaves it, and the log is then not tracked.
+// Earlier releases delete the file when they load the log. Kafka leaves it, and the log is then
+// opened without Options.GapsTracked.
 func TestRemovalOffsetIsEstimatedAfterForeignCompaction(t *testing.T) {
 	for _, c := range []struct {
 		name           string

@@ -55,8 +55,8 @@ func (t *Trash) Pending() bool {
 	return len(t.mu.entries) > 0
 }
 
-// take returns the files that are due at now; all of them when now is zero. A clock that was
-// set back by much does not prolong their delay.
+// take returns the files that are due at now, or all of them if now is zero. A large backward jump
+// of the clock does not prolong their delay.
 func (t *Trash) take(now time.Time) (due []trashEntry) {
 	latest := now.Add(t.config.Load().FileDeleteDelay).Add(time.Hour)
 	t.mu.Lock()
@@ -71,8 +71,8 @@ func (t *Trash) take(now time.Time) (due []trashEntry) {
 	return due
 }
 
-// Unlink unlinks the files whose delay is over, or all files if the disk is tight. A file that
-// cannot be unlinked stays in the trash for the next call.
+// Unlink unlinks the files whose delay is over, or all files if the disk is nearly full. A file
+// that cannot be unlinked stays in the trash for the next call.
 func (t *Trash) Unlink(now time.Time) error {
 	if t.dir().space.NearlyFull() {
 		now = time.Time{}

@@ -12,11 +12,11 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// truncator removes the end of a log, or all of it. Its methods need state.syncing.
+// truncator removes the end of a log, or all of it. Its methods require state.syncing.
 //
 // The order of its steps makes a crash harmless. The checkpoints are lowered first; otherwise
-// recovery would take the shorter log for damage, and would not verify new records below the old
-// recovery point. The log then leaves the journal, which would bring the records back. Segments
+// recovery would treat the shorter log as corrupt, and would not verify new records below the old
+// recovery point. The log then leaves the journal, whose replay would restore the records. Segments
 // are removed newest first, so a crash leaves a prefix of the log. The last segment is replaced by
 // a new one, and its file is copied if readers hold it, because the bytes of a Slice must not
 // change. If a step fails, memory and disk may differ, so the log goes offline.
@@ -191,7 +191,7 @@ func (t *truncator) run(epoch int32, to int64, f func() error) error {
 	if err := f(); err != nil { // memory and disk may now differ
 		return t.health.fail(err)
 	}
-	agreed := min(t.gaps.agreed.get(), t.start.Load()) // other records may get the offsets above the start
+	agreed := min(t.gaps.agreed.get(), t.start.Load()) // new records may reuse the offsets above the log start
 	if err := files.IgnoreDiskFull(t.gaps.agreed.set(t.fs(), t.path(), agreed)); err != nil {
 		return t.health.syncDirFailed(err)
 	}

@@ -12,8 +12,9 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// TestTxnStateMatchesLogAcrossLeaderChanges: two replicas take turns to lead, the other cuts what it has more and copies; both are killed, and
-// the one that follows loses power too. Whatever happened, what a log says about transactions is what its batches say.
+// Two replicas take turns as the leader, and the follower truncates its divergent records and
+// replicates. Both are killed, and the follower also loses power. A log's transaction state must
+// always match its batches.
 func TestTxnStateMatchesLogAcrossLeaderChanges(t *testing.T) {
 	for seed := range uint64(60) {
 		p := newTxnPair(t, seed)

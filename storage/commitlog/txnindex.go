@@ -129,8 +129,8 @@ func (s *segment) storeTxnIndex(entries []files.TxnEntry) error {
 	return err
 }
 
-// txnRebuildStart returns the offset from which the transaction indexes are rebuilt: where recovery started to read, or
-// the base of that segment if its index is damaged.
+// txnRebuildStart returns the offset from which the transaction indexes are rebuilt: where recovery
+// started to scan, or the base offset of that segment if its index is corrupt.
 func (r *recovery) txnRebuildStart() (int64, error) {
 	from := min(r.scannedFrom, r.tail.next)
 	for i := segmentOf(r.segs, from); i < len(r.segs); i++ {

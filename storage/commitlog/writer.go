@@ -17,11 +17,11 @@ import (
 // writer appends to the active segment. It owns the append lock and the state that changes with
 // each batch.
 //
-// An append has four steps: checkAppendLocked and the producer state may refuse it, makeRoomLocked
-// may roll the segment (roll.go), writeLocked writes it, and publishLocked shows it to readers. No
-// step waits for a sync; the package comment lists the exceptions.
+// An append has four steps: checkAppendLocked and the producer state may reject it, makeRoomLocked
+// may roll the segment (roll.go), writeLocked writes it, and publishLocked makes it visible to
+// readers. No step waits for a sync; the package comment lists the exceptions.
 //
-// The log has no write buffer. A batch goes to the page cache with one system call before its
+// The log has no write buffer. A batch is written to the page cache with one system call before its
 // offset is visible, so a killed process loses no appended record, and readers find every record in
 // the file. A failed write is truncated away before the lock is released, so the next batch never
 // follows a partial one.
@@ -40,7 +40,7 @@ type writer struct {
 }
 
 func (w *writer) appendLocked(b batch.Batch, o AppendOptions) (AppendResult, error) {
-	if o.Held != nil && o.Held.Load() { // before the epoch is checked, since a new leadership clears Held
+	if o.Held != nil && o.Held.Load() { // before the epoch is checked, because a leader change clears Held
 		return AppendResult{}, ErrHeld
 	}
 	if o.Guard != nil {
@@ -54,7 +54,8 @@ func (w *writer) appendLocked(b batch.Batch, o AppendOptions) (AppendResult, err
 	}
 	dup, isDup, err := w.mu.producers.Check(b)
 	if err != nil {
-		// A full disk makes gaps itself, by refusing the first of a producer's batches in flight.
+		// A full disk causes sequence gaps when it rejects the first of a producer's batches in
+		// flight, so report the full disk instead.
 		if gap, ok := errors.AsType[*producer.OutOfOrderSequenceError](err); ok && gap.Sequence > gap.Last {
 			err = cmp.Or(w.dir().fullError(forProducer, len(b)), err)
 		}
@@ -113,8 +114,8 @@ func (w *writer) checkAppendLocked(b batch.Batch, epoch int32) error {
 	if c := w.config.Load(); len(b) > int(c.SegmentBytes) {
 		return &SegmentTooSmallError{Size: len(b), SegmentBytes: int(c.SegmentBytes)}
 	}
-	// A replica may have been elected while it was still copying its leader's log. Its offset below
-	// which tombstones were removed may then lie above its log end.
+	// A replica may have been elected while it was still catching up with its leader. The offset
+	// below which tombstones were removed may then lie above its log end.
 	if err := w.removals.lowerTo(w.end.Load()); err != nil {
 		return w.health.writeFailed(err)
 	}
@@ -142,8 +143,8 @@ func (w *writer) putLocked(b batch.Batch, epoch int32, now time.Time) error {
 	return w.writeLocked(b, now)
 }
 
-// makeRoomLocked refuses b if the disk has no room for its purpose (see Space), and rolls the active
-// segment if b does not fit.
+// makeRoomLocked rejects b if the disk has no space for its purpose (see DiskSpace), and rolls the
+// active segment if b does not fit.
 func (w *writer) makeRoomLocked(p writePurpose, b batch.Batch, first int64, now time.Time) error {
 	if b.Control() || w.config.Load().Internal {
 		p = forBroker
@@ -184,7 +185,7 @@ func (w *writer) writeLocked(p []byte, now time.Time) error {
 	if terr := s.truncateToSize(f); terr != nil {
 		return w.health.fail(fmt.Errorf("cannot truncate the segment after a failed write: %w", errors.Join(terr, err)))
 	}
-	// Without a sync, a power cut could bring the truncated bytes back in place of the next write.
+	// Without a sync, a power loss could restore the truncated bytes in place of the next write.
 	if serr := s.auxSyncs.sync(f); serr != nil {
 		return w.health.fail(fmt.Errorf("cannot sync the segment after a failed write: %w", errors.Join(serr, err)))
 	}

@@ -19,7 +19,8 @@ const (
 	CheckpointKinds
 )
 
-// Offsets is what the checkpoint files of a directory say about one log, -1 where they do not mention it.
+// Offsets holds the offsets of one log in a directory's checkpoint files, with -1 for each file
+// that does not list the log.
 type Offsets [CheckpointKinds]int64
 
 // NoOffsets returns the offsets of a log that no checkpoint lists.
@@ -30,7 +31,7 @@ func CheckpointFile(kind int) string {
 	return [CheckpointKinds]string{files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile, files.CleanerOffsetFile}[kind]
 }
 
-// readCheckpoints reads the checkpoints of a directory. It treats a damaged one as missing.
+// readCheckpoints reads the checkpoints of a directory. It treats a corrupt checkpoint as missing.
 func readCheckpoints(fsys vfs.FS, dir string, logger *slog.Logger) (map[files.TopicPartition]Offsets, error) {
 	all := map[files.TopicPartition]Offsets{}
 	for kind := range CheckpointKinds {

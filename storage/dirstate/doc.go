@@ -1,3 +1,6 @@
-// Package dirstate reads and writes what a log directory records between runs: the start record, the clean shutdown marker,
-// the manifest of partitions and signs of lost data. From these and the checkpoints it derives how to open each log.
+// Package dirstate reads and writes the state that a log directory stores between runs of the
+// broker: the start record, the clean shutdown marker, the manifest of partitions, and suspected
+// losses. Load combines these with Kafka's offset checkpoints into a State. State.Hints then
+// determines how each log is opened: whether it needs recovery, and how strictly recovery checks
+// it.
 package dirstate

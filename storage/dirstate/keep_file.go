@@ -1,5 +1,6 @@
 package dirstate
 
-// KeepFile is a file that keeps the stray partition directory that holds it from being deleted,
-// because it may be the last copy of its records. An import writes it, and so does a loss.
+// KeepFile protects the stray log whose directory contains it from deletion, because that log may
+// be the last copy of its records. It is written by an import from Kafka, and when a partition
+// loses records.
 const KeepFile = "karst.keep"

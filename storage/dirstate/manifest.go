@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// ManifestFile lists the partitions of a log directory with their topic ids, which the checkpoints lack.
+// ManifestFile lists the partitions of a log directory with their topic ids, which the checkpoints
+// do not contain.
 const ManifestFile = "karst.partitions"
 
 // Manifest is the content of karst.partitions, which lists a log directory's partitions.
@@ -29,7 +30,7 @@ type ManifestEntry struct {
 	RecoveryFlags
 }
 
-// RecoveryFlags says how strictly a log is checked when it is opened.
+// RecoveryFlags determine how strictly a log is checked when it is opened.
 type RecoveryFlags struct {
 	Tracked  bool // see commitlog.Options.GapsTracked
 	SameBoot bool // see commitlog.Options.SameBoot

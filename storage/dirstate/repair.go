@@ -19,8 +19,8 @@ func (s *State) BeginRepair(fsys vfs.FS, dir string) error {
 	return errors.Join(d.Load(fsys, s.path), d.Add(fsys, s.path, dir+repairedSuffix), RemoveShutdownMarkers(fsys, s.path))
 }
 
-// EndRepair writes the clean shutdown marker again, without the repaired log. The marker's offsets
-// and sizes may be the only evidence that another log is damaged.
+// EndRepair rewrites the clean shutdown marker without the repaired log. The marker's offsets and
+// sizes may be the only evidence that another log is corrupt.
 func (s *State) EndRepair(fsys vfs.FS, dir string) error {
 	logs := s.Shutdown.Logs
 	delete(logs, files.PartitionOf(dir))

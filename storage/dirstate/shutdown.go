@@ -25,7 +25,7 @@ const (
 )
 
 // HasJournalList reports whether the entries of a log directory include the list of a journal's
-// files, which is a directory in the place of ShutdownFile.
+// files. That list is a directory with the name ShutdownFile.
 func HasJournalList(entries []fs.DirEntry) bool {
 	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == ShutdownFile && e.IsDir() })
 }
@@ -49,7 +49,7 @@ type ClosedLog struct {
 
 // shutdownRecord is the content of Karst's clean shutdown marker.
 type shutdownRecord struct {
-	incarnation  uuid.UUID // the run that stopped; if karst.start names another, a later run crashed
+	incarnation  uuid.UUID // the run that shut down; if karst.start names another, a later run crashed
 	boot         string
 	rootFilesSum uint32 // see rootFilesChecksum; it no longer matches if Kafka has run here since
 	logs         map[files.TopicPartition]ClosedLog

@@ -18,9 +18,9 @@ import (
 // StartFile holds the StartRecord in the root of a log directory. Kafka has no such file and ignores it.
 const StartFile = "karst.start"
 
-// StartRecord is written to each log directory at each start. It has the id of the run, and a
-// checksummed copy of meta.properties. It also lists the node's other log directories, so that a
-// start notices if one of them is empty or gone.
+// StartRecord is written to each log directory at every startup. It contains the id of the run, and
+// a checksummed copy of meta.properties. It also lists the node's other log directories, so that
+// the next startup can detect that one of them is empty or missing.
 type StartRecord struct {
 	Meta        files.MetaProperties
 	Incarnation uuid.UUID            // the random id of this run of the process
@@ -93,7 +93,7 @@ func parseStartRecord(b []byte) (StartRecord, error) {
 }
 
 // ReadStart reads the karst.start file of the broker's last run. It returns nil if the file is
-// missing or damaged.
+// missing or corrupt.
 func ReadStart(fsys vfs.FS, dir string) (*StartRecord, error) {
 	b, err := files.Read(fsys, filepath.Join(dir, StartFile), files.MaxMetaBytes)
 	if errors.Is(err, fs.ErrNotExist) || files.IsCorrupt(err) {

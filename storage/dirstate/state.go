@@ -39,7 +39,7 @@ func Read(fsys vfs.FS, path string) (*State, error) {
 // supply its own.
 func BootID(fsys vfs.FS) string { return cmp.Or(vfs.BootID(fsys), kernelBootID()) }
 
-// Load is Read with a given boot id. It logs damaged files.
+// Load is like Read, but uses the given boot id and logs corrupt files.
 func Load(fsys vfs.FS, path, boot string, logger *slog.Logger) (s *State, err error) {
 	s = &State{path: path}
 	if s.Entries, err = fsys.ReadDir(path); err != nil {
@@ -65,7 +65,8 @@ func Load(fsys vfs.FS, path, boot string, logger *slog.Logger) (s *State, err er
 	return s, nil
 }
 
-// PageCacheSurvived reports whether all that the last run wrote is still there, synced or not.
+// PageCacheSurvived reports whether everything that the last run wrote is still present, including
+// unsynced data.
 func (s *State) PageCacheSurvived() bool { return s.sameBoot && !s.HadIOError }
 
 // readManifest reads the manifest, unless an earlier version or Kafka has used the directory since it was written.
@@ -146,8 +147,8 @@ func (s *State) LogOptions(fsys vfs.FS, dir string) (o commitlog.Options, missin
 	return h.Apply(commitlog.Options{FS: fsys, Dir: dir, TopicID: s.MissingPartitions[tp]}), h.Missing
 }
 
-// Hints returns all that the log directory's checkpoints, manifest and shutdown marker say about
-// one partition.
+// Hints returns everything that the log directory's checkpoints, manifest and shutdown marker
+// record about one partition.
 func (s *State) Hints(tp files.TopicPartition) Hints {
 	// Kafka's clean shutdown marker covers all logs.
 	h := Hints{Offsets: s.Offsets(tp), Clean: s.Shutdown.Clean && s.Shutdown.Logs == nil}
@@ -156,7 +157,7 @@ func (s *State) Hints(tp files.TopicPartition) Hints {
 		h.Offsets = Offsets{known.Ends.End, known.Ends.HighWatermark, known.Ends.Start, h.Offsets[CleanerOffset]}
 	}
 	e, ok := s.ManifestEntries[tp]
-	if !ok { // not in the manifest: after a power cut, the last run may have ended before it recovered this log
+	if !ok { // not in the manifest: after a power loss, the last run may have ended before it recovered this log
 		e.SameBoot = s.Start != nil && !s.Start.MayHaveLostUnsynced
 	}
 	h.RecoveryFlags = RecoveryFlags{Tracked: e.Tracked, SameBoot: h.Clean || e.SameBoot && s.PageCacheSurvived()}
@@ -172,17 +173,17 @@ func (s *State) Offsets(tp files.TopicPartition) Offsets {
 	return NoOffsets()
 }
 
-// Hints is what the directory's files say about a log before it is opened.
+// Hints is what the log directory's files record about a log before it is opened.
 type Hints struct {
 	Offsets Offsets
-	Clean   bool                     // the last stop was clean
+	Clean   bool                     // the last shutdown was clean
 	Ends    *commitlog.ShutdownState // the log's offsets in the clean shutdown marker, or nil
 	RecoveryFlags
 	Missing bool // the partition's directory is gone
 	Created bool // the log was created in this run
 }
 
-// Apply copies what the log directory's files say about a log into the log's options.
+// Apply copies the hints into the log's options.
 func (h *Hints) Apply(o commitlog.Options) commitlog.Options {
 	o.RecoveryPoint, o.HighWatermark = max(0, h.Offsets[RecoveryPoint]), max(0, h.Offsets[HighWatermark])
 	o.LogStart, o.Cleaned = max(0, h.Offsets[LogStart]), max(0, h.Offsets[CleanerOffset])

@@ -18,8 +18,8 @@ import (
 // suspectedLossesFile lists, one per line, why the logs of a directory may be incomplete. An empty file also counts.
 const suspectedLossesFile = "karst.doubts"
 
-// maxSuspectedLosses limits how many mere suspicions are stored for a log directory. A single one already
-// has the full effect.
+// maxSuspectedLosses limits how many reasons are stored for a log directory, because a single one
+// already has the full effect. A corrupt journal is stored regardless of the limit.
 const maxSuspectedLosses = 16
 
 // These suffixes must not change: they classify the lines that are stored in suspectedLossesFile.
@@ -29,8 +29,9 @@ const (
 	CorruptJournalSuffix = " was damaged"
 )
 
-// SuspectedLosses are signs that a log directory has lost records, on their way to the marks of its logs.
-// They are stored until the cluster has registered a later run of the broker.
+// SuspectedLosses holds the reasons to suspect that a log directory has lost records. Startup
+// converts them into marks on the directory's logs. They are stored until the cluster has
+// registered a later run of the broker.
 type SuspectedLosses struct {
 	writing sync.Mutex
 	reasons atomic.Pointer[[]string]
@@ -44,7 +45,8 @@ func (x *SuspectedLosses) List() []string {
 	return nil
 }
 
-// CausesFor returns what the doubts mean for one of the directory's logs.
+// CausesFor returns the causes that the suspected losses add to the mark of one of the directory's
+// logs.
 func (x *SuspectedLosses) CausesFor(tp files.TopicPartition) (causes incomplete.Causes) {
 	for _, reason := range x.List() {
 		switch dir, repaired := strings.CutSuffix(reason, repairedSuffix); {
@@ -99,6 +101,7 @@ func (x *SuspectedLosses) Clear(fsys vfs.FS, dir string) error {
 	return fsys.RemoveAll(filepath.Join(dir, suspectedLossesFile))
 }
 
-// FailureMarkerName names the empty file that says that a log directory had an I/O error. The kernel may then have dropped
-// pages, as a power cut does. The mark needs no sync: it matters only within one boot.
+// FailureMarkerName returns the name of the empty file that records an I/O error in a log
+// directory. After such an error the kernel may have dropped pages, with the same effect as a power
+// loss. The marker needs no sync, because it matters only until the next reboot.
 func FailureMarkerName(dir uuid.UUID) string { return "karst.failed-" + dir.String() }

@@ -12,12 +12,12 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// probeWorkers is how many partitions WritesFailed looks at at once.
+// probeWorkers is the number of partitions that WritesFailed checks concurrently.
 const probeWorkers = 8
 
-// WritesFailed reports whether writes of the last run have failed. A run that was killed may not
-// have learnt of it, so the kernel is asked too. It tells only once: after true, the caller must
-// call DiscardWriteErrors.
+// WritesFailed reports whether any write of the last run failed. A run that was killed may not have
+// seen the error, so the kernel is queried too. The kernel reports such an error only once, so if
+// the result is true, the caller must call DiscardWriteErrors.
 func (s *State) WritesFailed(fsys vfs.FS) bool {
 	simulated := vfs.BootID(fsys) != ""
 	if !s.PageCacheSurvived() || s.Shutdown.Clean || simulated {
@@ -39,11 +39,12 @@ func (s *State) WritesFailed(fsys vfs.FS) bool {
 	return failed.Load()
 }
 
-// DiscardWriteErrors makes the kernel forget the failed writes of the last run. Linux keeps such an
-// error for the file system and for each file, until somebody syncs just that. So each file would
-// fail one more start, although the disk works again.
+// DiscardWriteErrors clears the write-back errors of the last run in the kernel. Linux keeps such
+// an error for the file system and for each file, until that particular file or file system is
+// synced. Each affected file would therefore fail one more startup, even though the disk works
+// again.
 //
-// The errors are the evidence that pages were dropped, so the last run is first marked as failed.
+// The errors are the evidence that pages were dropped, so the failure marker is written first.
 // Recovery then trusts no cached page, and its own syncs show whether the disk works.
 func (s *State) DiscardWriteErrors(fsys vfs.FS) error {
 	if !s.HadIOError && s.Start != nil {
@@ -60,7 +61,8 @@ func (s *State) DiscardWriteErrors(fsys vfs.FS) error {
 	return nil
 }
 
-// SyncFiles syncs each file of the log directory and of its partitions. It goes on after an error.
+// SyncFiles syncs each file of the log directory and of its partitions. It continues after an
+// error.
 func (s *State) SyncFiles(fsys vfs.FS) error {
 	err := syncFilesIn(fsys, s.path)
 	for _, dir := range s.partitionDirs(fsys) {

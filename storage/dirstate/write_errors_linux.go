@@ -6,7 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// writeBackFailed takes the error that the next sync of a file would get. It writes nothing.
+// writeBackFailed consumes the error that the next sync of a file would return, and reports whether
+// there was one. It writes nothing.
 func writeBackFailed(path string) bool {
 	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

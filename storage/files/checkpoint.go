@@ -129,8 +129,9 @@ func EpochAt(es []EpochStart, offset int64) int32 {
 	return es[n-1].Epoch
 }
 
-// ReadEpochFile reads a leader-epoch-checkpoint: epochs and starts, both strictly increasing. An empty file has none.
-// Damage is a *CorruptError; callers then rebuild the list from the batch headers, which carry the epoch.
+// ReadEpochFile reads a leader-epoch-checkpoint, in which both the epochs and their start offsets
+// are strictly increasing. An empty file has no entries. For a corrupt file it returns a
+// *CorruptError, and callers then rebuild the list from the epochs in the batch headers.
 func ReadEpochFile(fs vfs.FS, path string) ([]EpochStart, error) {
 	return readParsed(fs, path, MaxCheckpointBytes, parseEpochs)
 }
@@ -140,8 +141,9 @@ func WriteEpochFile(fs vfs.FS, path string, es []EpochStart) error {
 	return vfs.WriteAtomic(fs, path, EncodeEpochs(nil, es))
 }
 
-// ArchivedEpochsFile has the leader epochs of the records that only the archive has, in a
-// partition's directory. It is a CRC-32C, followed by the content of a leader-epoch-checkpoint.
+// ArchivedEpochsFile, in a partition's directory, holds the leader epochs of the records that exist
+// only in the archive. It consists of a CRC-32C, followed by the content of a
+// leader-epoch-checkpoint.
 const ArchivedEpochsFile = "karst.archived-epochs"
 
 // WriteArchivedEpochs replaces an ArchivedEpochsFile atomically and durably.
@@ -151,7 +153,8 @@ func WriteArchivedEpochs(fs vfs.FS, path string, es []EpochStart) error {
 	return vfs.WriteAtomic(fs, path, b)
 }
 
-// ReadArchivedEpochs reads an ArchivedEpochsFile. Damage is a *CorruptError.
+// ReadArchivedEpochs reads an ArchivedEpochsFile. It returns a *CorruptError if the file is
+// corrupt.
 func ReadArchivedEpochs(fs vfs.FS, path string) ([]EpochStart, error) {
 	b, err := Read(fs, path, MaxCheckpointBytes)
 	if err != nil {
@@ -242,7 +245,8 @@ func (r *checkpointRows) next() bool {
 	return true
 }
 
-// ParseNumber reads a decimal that is not negative, in the one form that we and Kafka write: no sign, no leading zeros.
+// ParseNumber parses a non-negative decimal number in the only form that Karst and Kafka write:
+// without a sign or leading zeros.
 func ParseNumber(s string, bits int) (int64, error) {
 	if s == "" || s[0] < '0' || s[0] > '9' || s[0] == '0' && len(s) > 1 {
 		return 0, strconv.ErrSyntax

@@ -82,7 +82,7 @@ func TestCheckpointsSurviveARoundTrip(t *testing.T) {
 	})
 }
 
-// Every flipped bit and every cut of a checkpoint is noticed.
+// Every bit flip and every truncation of a checkpoint is detected.
 func TestCorruptCheckpointsAreDetected(t *testing.T) {
 	m := vfs.NewMem(1)
 	want := map[TopicPartition]int64{{"orders", 0}: 1234567, {"orders", 1}: 99, {"x", 0}: 8}
@@ -142,8 +142,8 @@ func TestCorruptionIsReturnedAsCorruptError(t *testing.T) {
 	}
 }
 
-// WriteAtomic leaves the old content or the new one, whatever operation fails or is the last before a power cut, and the
-// new one once it has returned without an error.
+// WriteAtomic leaves either the old or the new content, whichever operation fails or is the last
+// before a power loss. Once it has returned successfully, it leaves the new content.
 func TestAtomicWriteAtEveryCrash(t *testing.T) {
 	for n := 1; ; n++ {
 		for seed := range uint64(20) {

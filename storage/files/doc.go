@@ -1,3 +1,4 @@
-// Package files has the names and formats of the files that Karst shares with Apache Kafka: indexes, checkpoints and meta
-// files. It also has the helpers that write a file durably, and the errors of disks and damaged files.
+// Package files defines the names and formats of the files that Karst shares with Apache Kafka:
+// indexes, checkpoints, meta.properties and partition.metadata. It also contains helpers that write
+// files durably, and the error types for failed disks and corrupt files.
 package files

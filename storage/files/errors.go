@@ -13,7 +13,7 @@ import (
 // CorruptError reports stored bytes that have changed or are missing. The files were left untouched.
 type CorruptError struct {
 	Path   string
-	Pos    int64  // byte position, -1 when the damage has none
+	Pos    int64  // byte position of the corruption, or -1 if it has none
 	Reason string // what is wrong, in a few words
 	Want   int64  // expected value, such as an offset or a checksum
 	Got    int64  // actual value; both are zero if Reason is enough
@@ -29,7 +29,7 @@ func (e *CorruptError) Error() string {
 	return s + ": " + e.Detail()
 }
 
-// Detail describes the damage without its location.
+// Detail describes the corruption without its location.
 func (e *CorruptError) Detail() string {
 	if e.Want == 0 && e.Got == 0 {
 		return e.Reason
@@ -48,7 +48,7 @@ func MissingDirectoryError(path string) *CorruptError {
 	return &CorruptError{Path: path, Pos: -1, Reason: "the partition's directory is missing"}
 }
 
-// OfflineError says that a directory had an I/O error, or that a log is closed.
+// OfflineError indicates that a directory had an I/O error, or that a log is closed.
 type OfflineError struct {
 	Dir string
 	Err error // the first error
@@ -76,8 +76,8 @@ func relativeTo(dir string, err error) error {
 	return fmt.Errorf("%s %s: %w", p.Op, rel, p.Err)
 }
 
-// FullError refuses an append because the disk, or the part of it that may be used, is full. Nothing was written;
-// retention and DeleteRecords still work.
+// FullError indicates that an append was rejected because the disk is full or has reached its
+// reserve. Nothing was written. Retention and DeleteRecords still work.
 type FullError struct {
 	Dir string
 	Err error // the system's error; nil if only the disk's reserve was reached
@@ -92,8 +92,9 @@ func (e *FullError) Error() string {
 
 func (e *FullError) Unwrap() error { return e.Err }
 
-// StallError refuses a write while an earlier operation on the same disk is overdue. Nothing was written, and the caller
-// may retry: the stall ends when the overdue operations return.
+// StallError indicates that a write was rejected because an earlier operation on the same disk is
+// overdue. Nothing was written, and the caller may retry: the stall ends when the overdue
+// operations return.
 type StallError struct {
 	Dir   string
 	After time.Duration

@@ -42,7 +42,7 @@ func ReadIfExists(fsys vfs.FS, name string) ([]byte, error) {
 	return p, err
 }
 
-// WriteUnsynced makes a file with content p, not synced.
+// WriteUnsynced creates or overwrites a file with the content p, without syncing it.
 func WriteUnsynced(fsys vfs.FS, name string, p []byte) error {
 	f, err := fsys.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {

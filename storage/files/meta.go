@@ -28,8 +28,9 @@ const MaxMetaBytes = 64 << 10
 // the same name.
 type PartitionMetadata struct{ TopicID uuid.UUID }
 
-// ReadPartitionMetadata reads dir's partition.metadata. It is missing (fs.ErrNotExist) in directories of Kafka before
-// 2.8 and in one whose creation was interrupted; damage is a *CorruptError and treated alike.
+// ReadPartitionMetadata reads dir's partition.metadata. The file is missing (fs.ErrNotExist) if
+// Kafka before 2.8 wrote the directory, or if the directory's creation was interrupted. A corrupt
+// file yields a *CorruptError, which callers treat like a missing file.
 func ReadPartitionMetadata(fs vfs.FS, dir string) (PartitionMetadata, error) {
 	return readParsed(fs, filepath.Join(dir, PartitionMetadataFile), MaxMetaBytes, parsePartitionMetadata)
 }
@@ -56,8 +57,8 @@ func parsePartitionMetadata(b []byte) (PartitionMetadata, error) {
 	return PartitionMetadata{id}, nil
 }
 
-// ParseID reads an id, and accepts only its canonical form. Base64 ignores four bits of the 22nd
-// character, so damage there would otherwise go unnoticed.
+// ParseID parses an id, and accepts only its canonical form. Base64 ignores four bits of the 22nd
+// character, so corruption of those bits would otherwise go undetected.
 func ParseID(text string) (uuid.UUID, error) {
 	id, err := uuid.Parse(text)
 	if err != nil {
@@ -82,8 +83,8 @@ func ReadMetaProperties(fs vfs.FS, dir string) (MetaProperties, error) {
 	return readParsed(fs, filepath.Join(dir, MetaPropertiesFile), MaxMetaBytes, parseMetaProperties)
 }
 
-// FirstDirWithNodeID returns the first log directory whose meta.properties names a broker. It skips a file
-// that cannot be read, which is reported when the directory is opened.
+// FirstDirWithNodeID returns the first log directory whose meta.properties contains a node id. It
+// skips a file that cannot be read, because that error is reported when the directory is opened.
 func FirstDirWithNodeID(fs vfs.FS, dirs []string) (dir string, m MetaProperties, ok bool) {
 	for _, dir := range dirs {
 		if m, err := ReadMetaProperties(fs, dir); err == nil && m.NodeID >= 0 {
@@ -149,7 +150,7 @@ func parseMetaProperties(b []byte) (MetaProperties, error) {
 	return m, nil
 }
 
-// parseProperties parses a Java properties file. It refuses bytes that are not text, and duplicate
+// parseProperties parses a Java properties file. It rejects bytes that are not text, and duplicate
 // keys.
 func parseProperties(b []byte) (map[string]string, error) {
 	if b = textfile.ToUTF8(b); !utf8.Valid(b) {
@@ -187,9 +188,9 @@ func escapeProperty(s string) string {
 	return b.String()
 }
 
-// IsCorruptID reports whether the topic id got is the id want with one or two damaged characters.
-// Two random ids differ in about half of their bits. Without this check the log would be set aside
-// as another topic's.
+// IsCorruptID reports whether the topic id got is the id want with one or two corrupt characters.
+// Two random ids differ in about half of their bits. Without this check, the log would be
+// quarantined as the log of another topic.
 func IsCorruptID(got, want uuid.UUID) bool {
 	// Compare only random (version 4) ids, because two hand-made ids may differ in just a few bits.
 	random := want[6]>>4 == 4 && want[8]>>6 == 2

@@ -10,7 +10,7 @@ const TxnEntrySize = 34
 // TxnEntry is an entry of a transaction index. Last is the marker's offset, Stable the last stable offset after it.
 type TxnEntry struct{ ProducerID, First, Last, Stable int64 }
 
-// AbortedTxn is a transaction that a reader at read_committed has to leave out.
+// AbortedTxn is an aborted transaction, which a read_committed consumer must skip.
 type AbortedTxn struct {
 	ProducerID int64
 	First      int64 // the transaction's first offset
@@ -30,7 +30,7 @@ func EncodeTxns(dst []byte, es []TxnEntry) []byte {
 	return dst
 }
 
-// DecodeTxns reads a transaction index; whole is false when it is damaged.
+// DecodeTxns reads a transaction index. whole is false if the index is corrupt.
 func DecodeTxns(p []byte) (es []TxnEntry, whole bool) {
 	be := binary.BigEndian
 	last := int64(-1)

@@ -23,10 +23,11 @@ func HasEnded(writtenMillis int64, retention time.Duration, now time.Time) bool 
 	return now.UnixMilli()-writtenMillis >= Period(retention).Milliseconds()
 }
 
-// WriteTimeBound limits write times that lie in the future, because a clock was wrong when they were stored.
-// Trusting such a time could suspend retention for years, and ignoring it would cancel the grace
-// period. Bound instead remembers a time at which the records already existed. One WriteTimeBound serves a
-// whole log, so that its segments wait together. Losing it only restarts that wait.
+// WriteTimeBound caps write times that are in the future because a clock was wrong when they were
+// stored. Trusting such a time could suspend retention for years, and ignoring it would cancel the
+// grace period. WriteTimeBound instead remembers a time at which the records already existed. One
+// value serves a whole log, so that the grace periods of its segments run concurrently. It is not
+// persisted, because losing it only restarts the grace period.
 //
 // The zero value is ready for use.
 type WriteTimeBound struct {

@@ -1,16 +1,88 @@
-// Package incomplete holds the one fact that says whether a replica's log is whole. It is pure; package
-// commitlog stores a Mark as the name of an empty file in the partition's directory.
+// Package incomplete defines the Mark, which records that a replica's log may be missing records.
+// The package performs no I/O.
 //
-// Whatever may have taken records from a log adds a cause to its mark. A marked log is no proof of
-// anything, so its broker leaves the ISR, and an election compares it with all other replicas. The
-// causes end in one of two ways:
+// This comment is also the overview of data loss detection, which spans several packages.
+// Replication assumes that a log keeps the records that it has acknowledged. A power loss, a
+// corrupt file, or a replaced or restored disk can violate that assumption. If such a replica
+// became the leader unnoticed, its followers would truncate the last copies of the missing records.
+// Five steps prevent that: evidence, mark, election, report and stray log. Each step makes its
+// result durable before the evidence for it is removed, so a crash can repeat a step but cannot
+// hide a loss.
 //
-//   - The log catches up with a leader (AfterCatchUp). Nothing was lost.
-//   - The log leads, because no better one is left (Lead). The loss is then told to a person, and
-//     becomes a LossPoint in the partition's history.
+// # Evidence
 //
-// Followers take the LossPoint from their leader. So a replica that returns much later, and to another
-// leader, still learns that what it is told to drop may be the last copy.
+// A broker looks for evidence at startup, before it registers with the controller.
+//
+//   - storage/dirstate reads what each log directory has recorded: the ids of the broker's earlier
+//     runs, the clean shutdown marker, the checkpoints, the manifest of partitions, and I/O errors.
+//     It stores evidence that affects a whole directory as dirstate.SuspectedLosses.
+//   - storage/journal adds a suspected loss if corruption of the journal may have destroyed
+//     records.
+//   - storage compares the recorded runs with the run that the cluster last registered, which
+//     reveals a new disk or a restored snapshot. storage.RunHistory summarizes the result for all
+//     directories.
+//   - storage/commitlog compares each log with its checkpoints during recovery. A log that is
+//     certain to have lost synced records is corrupt, and does not open until it is repaired or
+//     rebuilt. Weaker evidence only marks the log.
+//
+// # Mark
+//
+// Each event that may have removed records from a log adds one of the Causes to the log's Mark.
+// storage/commitlog stores the Mark as the name of an empty file in the partition's directory, so
+// it survives restarts and moves between log directories. The causes come from these packages:
+//
+//   - storage converts the evidence about a directory into a mark on each of its logs: Suspect,
+//     OlderDisk or JournalSalvaged.
+//   - storage/commitlog adds Suspect during recovery.
+//   - storage/inspect adds Repaired, and possibly EndUnknown, when a repair discards corrupt
+//     records.
+//   - cluster/replica requests NewDisk for a log that it has to recreate on a new disk, and
+//     Rebuilding for one that it replicates again from scratch.
+//
+// The causes are cleared in one of two ways. Usually the log catches up with a leader, and nothing
+// is lost (Mark.AfterCatchUp). Fetching cannot fill the holes that a repair has left, so a follower
+// rebuilds such a log first. Otherwise the log becomes the leader because no better one is left
+// (Mark.AfterElection), and the loss is reported. replication.View.ResolveMark chooses between the
+// two, and cluster/replica stores the result.
+//
+// # Election
+//
+// When a broker registers, it states how far its logs can be trusted (metadata.LogCompleteness, which the
+// node derives from storage.RunHistory). If any log is marked or any loss is suspected, none of the
+// broker's logs is trusted. cluster/metadata then removes the broker from the ISR and the ELR of
+// its partitions, and it rejoins each ISR after catching up. If the broker is the last member of a
+// partition's ISR and ELR, the partition is left without a leader (metadata.Partition.Unverified),
+// unless there is no other replica to wait for.
+//
+// The controller (package cluster) then collects the log end and the causes of each replica, and
+// controller.View.Recover elects the best log. It waits instead if an unavailable replica or disk
+// might have more records. If the winner looks intact but may be missing committed records, its log
+// gets the cause ElectedOutOfSync before the election is proposed.
+//
+// # Report
+//
+// If a log becomes the leader before it has caught up, and has any cause other than Suspect,
+// Mark.AfterElection returns a Loss for the affected offsets. It also replaces the causes with a
+// LossPoint, which records the leader epoch and the offset at which the partition continued.
+// cluster/replica stores the Loss as a storage.LossReport before it changes the mark. internal/ops/health
+// shows the reports as the finding records-lost.
+//
+// A report remains until an operator dismisses it, or until it turns out that nothing was lost.
+// That is the case if a former ISR member returns and has no additional records (cluster/replica),
+// or if a missing disk returns before its partitions have received new writes (storage).
+//
+// # Stray log
+//
+// Followers copy the LossPoint from their leader's fetch responses into their own marks. A replica
+// that returns much later, even to a different leader, therefore still learns that the records it
+// has to truncate may be the last copy. cluster/replication decides which records to save. Before the
+// follower truncates them, cluster/replica copies them into a stray log
+// (storage.Dirs.QuarantineTail), and reports a loss if they may have been committed. A follower
+// that rebuilds its log quarantines the whole old log (storage.Dirs.QuarantineForRebuild).
+//
+// A stray log is never served. replication.DecideStrayRetention decides how long it is kept, and storage deletes
+// it. Once a partition has lost committed records, its stray logs are kept until an operator
+// deletes them, unless the topic allows unclean elections.
 package incomplete
 
 import (
@@ -19,19 +91,20 @@ import (
 	"strings"
 )
 
-// Causes is a set of reasons why a log may lack records. Brokers send the bits to each other.
+// Causes is a set of reasons why a log may be missing records. Brokers send these bits to each
+// other, so their values must not change.
 type Causes uint32
 
-// The causes. Each has a row in causes.
+// The causes. The variable causes has a description of each.
 const (
-	// Suspect is a sign that a kill or a power cut can also leave. It alone is no reason to tell of
-	// a loss, and the rules for power cuts apply.
+	// Suspect is evidence that a kill or a power loss can also leave. On its own it does not lead
+	// to a data loss report, and the log is treated as it would be after a power loss.
 	Suspect Causes = 1 << iota
 	NewDisk
 	OlderDisk
 	JournalSalvaged
 	Repaired   // the log has holes, which fetching does not fill
-	EndUnknown // with Repaired: nothing says where the log had ended
+	EndUnknown // with Repaired: the log's original end offset is unknown
 	Rebuilding
 	ElectedOutOfSync // the controller is about to elect the log, although it was not in sync
 )
@@ -52,13 +125,14 @@ var causes = []cause{
 	{"behind", "a replica that may have been out of sync was elected leader"},
 }
 
-// IndicatesLoss reports whether the causes are more than a suspicion.
+// IndicatesLoss reports whether the set contains any cause other than Suspect.
 func (c Causes) IndicatesLoss() bool { return c&^Suspect != 0 }
 
-// PreservesLogEnd reports whether the log still ends where it did, whatever is missing inside it.
+// PreservesLogEnd reports whether the log still has its original end offset, even if records are
+// missing inside it.
 func (c Causes) PreservesLogEnd() bool { return c&^(Suspect|Repaired) == 0 }
 
-// String gives the causes as clauses.
+// String describes the causes in words, for use in a sentence.
 func (c Causes) String() string {
 	return c.join(", and ", func(x cause) string { return x.description })
 }
@@ -73,13 +147,13 @@ func (c Causes) join(separator string, text func(cause) string) string {
 	return strings.Join(all, separator)
 }
 
-// Range is the offsets from From up to To, without To.
+// Range is the half-open offset range [From, To).
 type Range struct{ From, To int64 }
 
 // Empty reports whether the range has no offset.
 func (r Range) Empty() bool { return r.To <= r.From }
 
-// Span returns the smallest range that has the offsets of both.
+// Span returns the smallest range that contains both r and o.
 func (r Range) Span(o Range) Range {
 	switch {
 	case o.Empty():
@@ -90,12 +164,12 @@ func (r Range) Span(o Range) Range {
 	return Range{min(r.From, o.From), max(r.To, o.To)}
 }
 
-// LossPoint says that a partition has gone on although it may have lacked committed records. The zero
-// LossPoint means that it never has.
+// LossPoint records that a partition has continued with a leader that may have been missing
+// committed records. The zero value means that this has never happened.
 type LossPoint struct {
-	Epoch  int32 // the last leader epoch that began so
+	Epoch  int32 // the latest leader epoch that began with such a leader
 	Offset int64 // the lowest offset at which the log of such a leader ended
-	Holes  Range // spans what was missing inside such a log
+	Holes  Range // spans the records that were missing inside such a log
 }
 
 // Merge returns a LossPoint that covers both.
@@ -109,25 +183,27 @@ func (b LossPoint) Merge(o LossPoint) LossPoint {
 	return LossPoint{max(b.Epoch, o.Epoch), min(b.Offset, o.Offset), b.Holes.Span(o.Holes)}
 }
 
-// Mark is what is known about records that a log lacks. The zero Mark is that of a whole log.
+// Mark describes the records that a log may be missing. The zero Mark is that of a complete log.
 type Mark struct {
 	Causes    Causes
-	Holes     Range // spans what repairs have given up; empty if that is unknown
+	Holes     Range // spans the records that repairs have discarded; empty if unknown
 	LossPoint LossPoint
 }
 
-// Merge returns a Mark that says all that both say.
+// Merge returns a Mark that combines the information of m and o.
 func (m Mark) Merge(o Mark) Mark {
 	return Mark{m.Causes | o.Causes, m.Holes.Span(o.Holes), m.LossPoint.Merge(o.LossPoint)}
 }
 
-// HasHoles reports whether the log must be copied again before it can follow a leader.
+// HasHoles reports whether a repair has left holes in the log, so that it must be rebuilt before it
+// can follow a leader.
 func (m Mark) HasHoles() bool { return m.Causes&Repaired != 0 }
 
-// AllHoles spans what repairs have given up, in this log or in that of a leader.
+// AllHoles returns a range that spans the records that repairs have discarded, in this log or in
+// that of a leader.
 func (m Mark) AllHoles() Range { return m.Holes.Span(m.LossPoint.Holes) }
 
-// AfterRefill returns the mark of a log that has got the records of r back.
+// AfterRefill returns the mark of a log in which the records of r have been restored.
 func (m Mark) AfterRefill(r Range) Mark {
 	if m.Holes.Empty() || r.From > m.Holes.From {
 		return m
@@ -147,19 +223,19 @@ func (m Mark) AfterCatchUp() Mark {
 	return Mark{LossPoint: m.LossPoint}
 }
 
-// UnknownOffset stands for an offset of a Loss that nobody knows.
+// UnknownOffset is the value of an offset in a Loss that is not known.
 const UnknownOffset = -1
 
-// Loss describes committed records that a partition does not serve any more, or may not.
+// Loss describes committed records that a partition has lost, or may have lost.
 type Loss struct {
 	Range
 	Certain bool
-	Reason  string // a clause
+	Reason  string // the cause in words, for use in a sentence
 }
 
-// AfterElection returns the mark of a log that begins to lead with the given end, and the losses that must
-// be stored before that mark is. alone says that no other replica is in the ISR or the ELR;
-// otherwise a leader has seen this log catch up.
+// AfterElection returns the mark of a log that becomes the leader with the given end offset, and
+// the losses that the caller must store before it stores that mark. alone indicates that no other
+// replica is in the ISR or the ELR. Otherwise an earlier leader has seen this log catch up.
 func (m Mark) AfterElection(epoch int32, end int64, alone bool) (Mark, []Loss) {
 	if !m.Causes.IndicatesLoss() || !alone && !m.HasHoles() {
 		return m.AfterCatchUp(), nil

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// small has tiny limits, so that few batches show every edge.
+// small has tiny limits, so that a few batches reach every edge case.
 func small() commitlog.Config {
 	c := commitlog.DefaultConfig()
 	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionAge = 4096, 200, -1

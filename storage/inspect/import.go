@@ -26,7 +26,8 @@ type ImportedTopic struct {
 	Name       string
 	ID         uuid.UUID           // zero when Kafka was older than 2.8
 	Partitions []ImportedPartition // by number; there may be gaps
-	// Compacted says that Kafka's cleaner has processed the topic. The log directories do not store cleanup.policy itself.
+	// Compacted indicates that Kafka's cleaner has processed the topic. The log directories do not
+	// store cleanup.policy itself.
 	Compacted bool
 }
 
@@ -37,9 +38,9 @@ type ImportedPartition struct {
 	LastEpoch  int32 // newest leader epoch, -1 when unknown
 }
 
-// ScanForImport reads log directories that Apache Kafka wrote, and changes nothing. It skips missing and empty ones. It fails
-// if they belong to different clusters or nodes, a topic has two ids, a partition has two directories, or an identity file
-// is damaged.
+// ScanForImport reads log directories that Apache Kafka wrote, and changes nothing. It skips
+// missing and empty ones. It fails if they belong to different clusters or nodes, a topic has two
+// ids, a partition has two directories, or meta.properties or partition.metadata is corrupt.
 func ScanForImport(fsys vfs.FS, paths []string) (ImportSource, error) {
 	scan := importScan{fs: fsys, out: ImportSource{NodeID: -1}, topics: map[string]*ImportedTopic{}}
 	for _, path := range paths {
@@ -111,7 +112,7 @@ func (c *importScan) scanLogDir(path string) error {
 	return nil
 }
 
-// readOptionalCheckpoint reads an offset checkpoint file. It treats a missing or damaged file as
+// readOptionalCheckpoint reads an offset checkpoint file. It treats a missing or corrupt file as
 // empty.
 func readOptionalCheckpoint(fsys vfs.FS, dir, name string) (map[files.TopicPartition]int64, error) {
 	m, err := files.ReadCheckpoint(fsys, filepath.Join(dir, name))

@@ -26,8 +26,8 @@ func ListBaseOffsets(fsys vfs.FS, dir, suffix string) (bases []int64, err error)
 	return bases, err
 }
 
-// ReadProducers returns the producers that a log remembers, and changes nothing. end is the log
-// end offset, or -1 if it is unknown. It skips damaged batches, which recovery reports.
+// ReadProducers returns the producer state of a log, and changes nothing. end is the log end
+// offset, or -1 if it is unknown. It skips corrupt batches, which recovery reports.
 func ReadProducers(fsys vfs.FS, dir string, end int64) ([]producer.Info, error) {
 	state, from, err := newestSnapshot(fsys, dir)
 	if err != nil {
@@ -63,11 +63,11 @@ func newestSnapshot(fsys vfs.FS, dir string) (*producer.State, int64, error) {
 	return producer.NewState(math.MaxInt), 0, err
 }
 
-// LowerLeaderEpochs makes a log's leader epochs ascend again after Kafka has taken it back from
-// Karst. Kafka goes on with its own epochs, which can be below those that Karst wrote meanwhile,
-// and drops the higher ones from its epoch file. Recovery and followers take an epoch that goes
-// back for damage, so those batches get the epoch that the file gives them. No checksum covers
-// the field. The function can be repeated after a crash.
+// LowerLeaderEpochs makes a log's leader epochs ascend again after the log was rolled back from
+// Karst to Kafka. Kafka continues with its own epochs, which can be below those that Karst wrote in
+// between, and drops the higher ones from its epoch file. Recovery and followers treat a decreasing
+// epoch as corruption, so the batches with the higher epochs get the epoch that the file assigns to
+// their offsets. No checksum covers the field. The function can be repeated after a crash.
 func LowerLeaderEpochs(fsys vfs.FS, dir string) error {
 	epochs, err := files.ReadEpochFile(fsys, filepath.Join(dir, files.EpochFile))
 	if len(epochs) == 0 && (err == nil || errors.Is(err, fs.ErrNotExist) || files.IsCorrupt(err)) {

@@ -41,9 +41,9 @@ func ListSegments(fsys vfs.FS, dir string) (all []SegmentFile, _ error) {
 // Closed reports whether a later segment follows, and returns its base.
 func (s SegmentFile) Closed() (end int64, ok bool) { return s.next, s.next > 0 }
 
-// OlderThan reports whether retention at the time now would date the segment before limit. If so,
-// end is the offset after it. The records are read only if the time index cannot decide: that of
-// the last segment lacks the newest records after a crash.
+// OlderThan reports whether retention at the time now would consider the segment older than limit.
+// If so, end is the offset after the segment. The records are read only if the time index is
+// inconclusive: after a crash, the last segment's index does not include the newest records.
 func (s SegmentFile) OlderThan(limit, now time.Time) (older bool, end int64, err error) {
 	isOlder := func(newest int64) bool {
 		if newest < 0 || newest > now.UnixMilli() {
@@ -62,7 +62,7 @@ func (s SegmentFile) OlderThan(limit, now time.Time) (older bool, end int64, err
 	}
 	newest, path := int64(-1), files.SegmentPath(s.dir, s.Base, files.SuffixLog)
 	err = commitlog.WalkFile(s.fs, path, s.Base, func(_ int64, b batch.Batch, bad error) error {
-		if bad == nil { // recovery reports damage
+		if bad == nil { // recovery reports the corruption
 			newest, end = max(newest, b.MaxTimestamp()), b.NextOffset()
 		}
 		return nil

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/storage/journal"
 )
 
-// ReplayJournal does with the journal of the log directory root what a start would do; see
+// ReplayJournal replays the journal of the log directory root, as a broker does at startup; see
 // journal.Recover. The directory must not be in use.
 func ReplayJournal(fsys vfs.FS, root string) error {
 	last, err := dirstate.Read(fsys, root)
@@ -19,8 +19,8 @@ func ReplayJournal(fsys vfs.FS, root string) error {
 	return err
 }
 
-// CheckJournalReplayed returns an error if the segments in one of the log directories may lack records,
-// because its journal has not been replayed.
+// CheckJournalReplayed returns an error if records may be missing from the segments in one of the
+// log directories, because its journal has not been replayed.
 func CheckJournalReplayed(fsys vfs.FS, roots []string) error {
 	for _, root := range roots {
 		if entries, err := fsys.ReadDir(root); err == nil && journal.Exists(entries) {

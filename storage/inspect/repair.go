@@ -16,13 +16,13 @@ import (
 )
 
 // Repair discards the unreadable records of a log, so that the rest can be served, and marks the
-// log. Empty batches take the lost offsets, so the log keeps its start and its recorded end. The
-// original of a rewritten file is kept with the suffix .damaged. The next start reads the whole log
-// and rebuilds its indexes. If check is true, Repair only reports the damage. The log must not be in
-// use.
+// log as incomplete. Empty batches occupy the lost offsets, so the log keeps its start offset and
+// its recorded end offset. The original of a rewritten file is kept with the suffix
+// files.SuffixCorrupt. When the broker next opens the log, it scans all of it and rebuilds its
+// indexes. If check is true, Repair only reports the corruption. The log must not be in use.
 func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.CorruptRange, error) {
 	root := filepath.Join(dir, "..")
-	if !check { // a later replay would write to positions that the repair has moved
+	if !check { // a later journal replay would write to positions that the repair has shifted
 		if err := CheckJournalReplayed(fsys, []string{root}); err != nil {
 			return nil, err
 		}
@@ -60,8 +60,8 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.CorruptRange, erro
 	return out, nil
 }
 
-// repair rewrites a log's files without the damage that a commitlog.CorruptionScan has found. If it is
-// interrupted, it can be run again.
+// repair rewrites a log's files without the corrupt ranges that a commitlog.CorruptionScan has
+// found. If it is interrupted, it can be run again.
 type repair struct {
 	scan      *commitlog.CorruptionScan
 	state     *dirstate.State
@@ -118,8 +118,8 @@ func (r *repair) rewriteAll() error {
 
 func (r *repair) fillGaps() error { return r.scan.FillGaps(r.bases[0]) }
 
-// resetRecoveryPoint makes the next start read the whole log. Transaction indexes are rebuilt only from the recovery
-// point on, and without them aborted records would count as committed.
+// resetRecoveryPoint makes the next recovery scan the whole log. Transaction indexes are rebuilt
+// only above the recovery point, and without them aborted records would count as committed.
 func (r *repair) resetRecoveryPoint() error {
 	if r.o.RecoveryPoint == 0 {
 		return nil
@@ -135,7 +135,7 @@ func (r *repair) resetRecoveryPoint() error {
 
 func (r *repair) end() error { return r.state.EndRepair(r.fs, r.dir) }
 
-// rewrite replaces a segment file by one without the damaged ranges.
+// rewrite replaces a segment file with one without the corrupt ranges.
 func (r *repair) rewrite(path string, corruption []commitlog.RepairTarget) error {
 	f, err := r.fs.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {
@@ -184,9 +184,9 @@ func (r *repair) rewrite(path string, corruption []commitlog.RepairTarget) error
 	return r.fs.SyncDir(r.dir)
 }
 
-// saveOriginal copies the file f to path. Renaming f instead would leave the log without that segment
-// for a moment, and if the repair were interrupted then, the next one would give up the whole
-// segment.
+// saveOriginal copies the file f to path. Renaming f instead would leave the log without that
+// segment for a moment, and if the repair were interrupted then, the next one would discard the
+// whole segment.
 func saveOriginal(fsys vfs.FS, f vfs.File, path string, size int64) error {
 	to, err := fsys.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {

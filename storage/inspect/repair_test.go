@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// A log with damage in the middle, at the end of a segment and at the end is served again after a repair, with all that
-// was sound, and the damaged files are kept.
+// A log is corrupt in the middle of a segment, at the end of a segment and at the log end. After a
+// repair it serves all intact records, and the corrupt files are kept.
 func TestRepairDiscardsOnlyCorruptRecords(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
@@ -96,7 +96,8 @@ func TestRepairDiscardsOnlyCorruptRecords(t *testing.T) {
 	}
 }
 
-// What was reserved and never written is no damage, unless records are missing in front of the next segment.
+// Preallocated space that was never written is not corruption, unless records are missing before
+// the next segment.
 func TestZerosAfterLastBatchAreNotCorruption(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
@@ -141,7 +142,8 @@ func TestZerosAfterLastBatchAreNotCorruption(t *testing.T) {
 	}
 }
 
-// A higher start would make the leader expire the archive, which may even have the lost records.
+// A higher log start offset would make the leader expire the archive, which may still have the lost
+// records.
 func TestRepairKeepsTheStartOfATieredLog(t *testing.T) {
 	for name, lost := range map[string]string{"segment": files.SuffixLog, "producers": files.SuffixSnapshot} {
 		disk := fixture.NewDisk(1)

@@ -9,21 +9,21 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// TxnOutcome says what became of the records of a batch.
+// TxnOutcome is the outcome of the transaction to which a batch belongs.
 type TxnOutcome int
 
 // A batch outside any transaction is Committed. A transaction is Undecided if the log ends before
-// its marker. So are its batches before a damaged place: their marker may have been there, and the
-// producer's next marker may then belong to another transaction.
+// its marker. So are its batches before a corrupt range: their marker may have been in that range,
+// and the producer's next marker may then belong to another transaction.
 const (
 	Undecided TxnOutcome = iota
 	Committed
 	Aborted
 )
 
-// WalkTxnOutcomes passes each intact batch of the log in dir to visit, except control batches. It reads on
-// after damage, and returns the damaged places. It needs only the .log files, which may begin at
-// any offset, and reads them twice.
+// WalkTxnOutcomes passes each intact batch of the log in dir to visit, except control batches. It
+// continues after corruption, and returns the corrupt ranges. It needs only the .log files, which
+// may begin at any offset, and reads them twice.
 func WalkTxnOutcomes(fsys vfs.FS, dir string, visit func(batch.Batch, TxnOutcome) error) ([]commitlog.CorruptRange, error) {
 	outcomes := map[int64]TxnOutcome{} // by the first offset of the transaction
 	_, err := walkTransactions(fsys, dir, func(b batch.Batch, first int64) error {
@@ -50,14 +50,14 @@ func WalkTxnOutcomes(fsys vfs.FS, dir string, visit func(batch.Batch, TxnOutcome
 }
 
 // walkTransactions passes each intact batch to visit, with the first offset of its transaction.
-// Damage ends all transactions.
+// Corruption ends all open transactions.
 func walkTransactions(fsys vfs.FS, dir string, visit func(b batch.Batch, first int64) error,
 ) (corruption []commitlog.CorruptRange, err error) {
 	s, err := commitlog.NewCorruptionScan(commitlog.Options{FS: fsys, Dir: dir}, false)
 	if err != nil {
 		return nil, err
 	}
-	s.Found = nil // so far it has only missed what came before the first segment
+	s.Found = nil // so far it can only have found offsets missing before the first segment
 	open, found := map[int64]int64{}, 0
 	s.Visit = func(b batch.Batch, _, _ int64) {
 		if len(s.Found) > found {

@@ -21,7 +21,8 @@ func TestTxnOutcomesOfUnindexedAndCorruptSegments(t *testing.T) {
 		b.SetBaseOffset(int64(700 + i))
 		b.SetLeaderEpoch(0)
 	}
-	// Without its marker, the first transaction must not pass for a part of the committed one.
+	// Without its marker, the first transaction must not be mistaken for a part of the committed
+	// one.
 	for corrupt, first := range []TxnOutcome{Aborted, Undecided} {
 		log[4][9] ^= byte(corrupt) // the length
 		disk := vfs.NewMem(1)

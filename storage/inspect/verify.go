@@ -16,9 +16,9 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// VerifyOptions says how closely Verify looks.
+// VerifyOptions configures Verify.
 type VerifyOptions struct {
-	Deep bool // unpack every batch and read its records too
+	Deep bool // also decompress every batch and parse its records
 	// State is what the log directory's files record about the partition. If it is nil, Verify reads
 	// those files. A caller with many partitions should read them once and set State.
 	State *dirstate.State
@@ -29,7 +29,8 @@ type Problem struct {
 	File   string // name within the directory; empty for the directory itself
 	Pos    int64  // byte position, -1 for the whole file
 	Reason string
-	// Rebuildable says that the file can be rebuilt from the log: an index, a snapshot or the epochs. Other problems are damage.
+	// Rebuildable indicates that the file can be rebuilt from the log: an index, a snapshot or the
+	// epoch file. Other problems are corruption of the log itself.
 	Rebuildable bool
 }
 
@@ -41,7 +42,7 @@ type Report struct {
 	Records       int64 // the number of records according to the batch headers
 	Bytes         int64
 	Transactional bool      // a batch belongs to a transaction
-	Problems      []Problem // damage first, each kind in the order of the files' names
+	Problems      []Problem // corruption first, then rebuildable files; each ordered by file name
 }
 
 // Corrupt reports whether there is a problem in the log itself.
@@ -49,9 +50,9 @@ func (r *Report) Corrupt() bool {
 	return slices.ContainsFunc(r.Problems, func(p Problem) bool { return !p.Rebuildable })
 }
 
-// Verify reads a partition's directory and changes nothing. It checks batches, indexes, epochs and snapshots, and that no
-// records are missing. Findings go into the Report; the error is for failed reads. The log should not be in use, because a
-// write in progress looks torn.
+// Verify reads a partition's directory and changes nothing. It checks batches, indexes, epochs and
+// snapshots, and that no records are missing. Problems are returned in the Report; the error is for
+// failed reads. The log should not be in use, because a write in progress looks torn.
 func Verify(fsys vfs.FS, dir string, o VerifyOptions) (Report, error) {
 	if o.State == nil {
 		var err error
@@ -197,14 +198,14 @@ func (v *verifier) checkBatch(b batch.Batch, base, pos int64) {
 func (v *verifier) checkTransaction(b batch.Batch) {
 	id := b.ProducerID()
 	first, open := v.open[id]
-	kind, _, _ := batch.ParseControl(b) // a damaged marker ends nothing
+	kind, _, _ := batch.ParseControl(b) // a corrupt marker ends no transaction
 	switch {
 	case !b.Transactional():
 	case !b.Control() && !open:
 		v.open[id] = b.BaseOffset()
 	case kind.EndsTxn():
 		if len(v.aborted) > 0 && v.aborted[0].Last == b.BaseOffset() && v.aborted[0].ProducerID == id &&
-			(!open || v.aborted[0].First <= first) { // compaction may have taken the first batches
+			(!open || v.aborted[0].First <= first) { // compaction may have removed the first batches
 			v.aborted = v.aborted[1:]
 		}
 		delete(v.open, id)

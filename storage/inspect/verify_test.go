@@ -70,7 +70,8 @@ func TestDumpShowsEveryFile(t *testing.T) {
 	}
 }
 
-// Nothing in a partition's directory makes opening it panic or lose what is sound in front.
+// No content of a partition's directory makes Open panic, or lose the intact batches before the
+// corruption.
 func FuzzRecover(f *testing.F) {
 	mem := fixture.NewDisk(1)
 	sampleLog(f, mem)

@@ -8,14 +8,15 @@ import (
 	"github.com/karstlog/karst/storage/iosched/iopolicy"
 )
 
-// maxFlushes limits the flushes in one write-back. Each costs the disk some of its bandwidth, so
-// they get rarer when it falls behind.
+// maxFlushes limits the number of disk cache flushes in one write-back. Each flush costs some of
+// the disk's bandwidth, so flushes become less frequent when the disk falls behind.
 const maxFlushes = 16
 
-// Sync makes all earlier writes to f durable, in the background. [from, to) is an estimate of the
-// unsynced bytes, which decides only what is written in steps: the last call syncs the whole file.
+// Sync makes all earlier writes to f durable, with background priority. [from, to) is an estimate
+// of the unsynced bytes. It only determines what is written back in steps, because the final system
+// call syncs the whole file.
 func (q *Queue) Sync(f vfs.File, from, to int64) error {
-	// Small syncs need no turns: they run in parallel and share the disk's flushes.
+	// Small syncs bypass the scheduler: they run in parallel and share the disk's cache flushes.
 	if q == nil || to-from <= min(iopolicy.MinStep, q.flushBytes) {
 		return f.Sync()
 	}
@@ -37,7 +38,8 @@ func (q *Queue) Sync(f vfs.File, from, to int64) error {
 }
 
 // WriteBack writes the bytes [from, to) of f to the disk in steps, so that a later sync is short.
-// It makes nothing durable. Its error counts as that of a sync, which will not report it again.
+// It makes nothing durable. The caller must treat an error as a failed sync, because the later sync
+// will not report it again.
 func (q *Queue) WriteBack(class iopolicy.Class, f vfs.File, from, to int64) error {
 	if q == nil {
 		return nil
@@ -51,7 +53,8 @@ func (q *Queue) WriteBack(class iopolicy.Class, f vfs.File, from, to int64) erro
 	return tasks.UntilError(2, 2, func(int) error { return w.run(class) })
 }
 
-// writeBack is a range of a file, from whose front goroutines take steps.
+// writeBack is a byte range of a file that one or two goroutines write back in steps, from the
+// front.
 type writeBack struct {
 	q            *Queue
 	f            vfs.File
@@ -91,12 +94,13 @@ func (w *writeBack) step(t iopolicy.Grant) error {
 	return err
 }
 
-// Load keeps between prefetchAhead and prefetchAhead+maxPrefetch bytes cached beyond a read.
+// Prefetch keeps between prefetchAhead and prefetchAhead+maxPrefetch bytes cached beyond a read.
 const prefetchAhead, maxPrefetch = 512 << 10, 2 << 20
 
-// Prefetch brings n bytes from off on into the page cache in turns, unless the disk has nothing more
-// urgent to do. The caller's own read cannot be the turn: it may wait for a slow client, and a miss
-// starts the kernel's read-ahead, which queues megabytes. Loading ahead keeps that from starting.
+// Prefetch loads n bytes at off into the page cache in scheduled steps. It does nothing if the disk
+// is not contended. The caller's own read cannot be the scheduled step: it may wait for a slow
+// client, and a cache miss triggers the kernel's read-ahead, which queues megabytes. Prefetching
+// beyond the read prevents that read-ahead.
 func (q *Queue) Prefetch(class iopolicy.Class, f vfs.File, off, n int64) {
 	if !q.Contended() {
 		return
@@ -115,8 +119,8 @@ func (q *Queue) Prefetch(class iopolicy.Class, f vfs.File, off, n int64) {
 	}
 }
 
-// BackgroundFile returns f for one goroutine that reads or writes it from front to back in the background.
-// After a failed write the file must be discarded.
+// BackgroundFile wraps f so that its I/O is scheduled as maintenance work. The result is for one
+// goroutine that reads or writes sequentially. After a failed write, the file must be discarded.
 func (q *Queue) BackgroundFile(f vfs.File) vfs.File {
 	if q == nil {
 		return f
@@ -135,7 +139,8 @@ func (f *backgroundFile) ReadAt(p []byte, off int64) (int, error) {
 	return f.File.ReadAt(p, off)
 }
 
-// WriteAt leaves few dirty bytes, which the kernel might otherwise write all at once.
+// WriteAt keeps the number of dirty bytes small, because the kernel might otherwise write them all
+// in one burst.
 func (f *backgroundFile) WriteAt(p []byte, off int64) (int, error) {
 	n, err := f.File.WriteAt(p, off)
 	f.end, f.dirty = off+int64(n), f.dirty+int64(n)

@@ -1,9 +1,12 @@
-// Package iosched keeps a disk's queue short, so that what a client waits for goes first.
+// Package iosched is the disk I/O scheduler. It keeps a disk's request queue short, so that I/O
+// that a client waits for is served first.
 //
-// One sync of a large backlog would put all its bytes into the queue at once, and a commit of the
-// metadata log would wait behind them. The kernel's I/O priorities do not help, because the queue
-// of a rented volume lies beyond the kernel. So background work takes turns here, in small steps.
-// Package iopolicy has the rules. What a client waits for only announces itself, unless it is large.
+// A single sync of a large backlog would put all its bytes into the disk's queue, and a commit of
+// the metadata log would wait behind them. The kernel's I/O priorities do not help, because the
+// queue of a cloud volume is outside the kernel. Background work is therefore split into small
+// steps, and each step waits for a grant from the device's Queue. Package iopolicy decides when to
+// grant a step, and how large it is. I/O that a client waits for needs no grant unless it is large;
+// it only notifies the Queue, so that background work can yield.
 //
 // A Queue runs no goroutine between calls.
 package iosched
@@ -32,8 +35,7 @@ func (d *Devices) QueueFor(fsys vfs.FS, dir string) *Queue {
 	return q.(*Queue)
 }
 
-// Queue gives the background work on one device its turns. A nil Queue delays nothing and reads no
-// clock.
+// Queue schedules the background I/O of one device. A nil Queue delays nothing and reads no clock.
 type Queue struct {
 	flushBytes int64
 	unflushed  atomic.Int64 // bytes that were written back since the last sync
@@ -42,7 +44,7 @@ type Queue struct {
 		sync.Mutex
 		disk    iopolicy.Disk
 		waiting [iopolicy.NumClasses][]waiter
-		retry   *time.Timer // runs only while a turn waits for a time
+		retry   *time.Timer // runs only while a request is waiting for a delay to pass
 	}
 }
 
@@ -51,15 +53,16 @@ type waiter struct {
 	granted chan iopolicy.Grant
 }
 
-// New returns a Queue that flushes the disk's own cache after every flushBytes. A disk may serve
-// nothing else during a flush, so much must not gather there either.
+// New returns a Queue that flushes the disk's write cache after every flushBytes. A disk may serve
+// no other request during a flush, so that cache must not accumulate much data either.
 func New(flushBytes int64) *Queue {
 	q := &Queue{flushBytes: flushBytes}
 	q.mu.disk = iopolicy.New(max(1, runtime.GOMAXPROCS(0)/2))
 	return q
 }
 
-// BeginClientIO announces I/O for which a client waits. The caller calls done when that has ended.
+// BeginClientIO notifies the Queue of I/O that a client is waiting for. The caller must call done
+// when that I/O has finished.
 func (q *Queue) BeginClientIO() (done func()) {
 	if q == nil {
 		return func() {}
@@ -71,7 +74,8 @@ func (q *Queue) BeginClientIO() (done func()) {
 	return func() { q.change(func(now time.Time) { q.mu.disk.EndClientIO(began, now) }) }
 }
 
-// BeginAwaitedSync is BeginClientIO for a sync that takes turns, and needs all of the disk's throughput.
+// BeginAwaitedSync is like BeginClientIO, for a large sync that runs in scheduled steps and needs
+// the disk's full throughput.
 func (q *Queue) BeginAwaitedSync() (done func()) {
 	if q == nil {
 		return func() {}
@@ -80,10 +84,10 @@ func (q *Queue) BeginAwaitedSync() (done func()) {
 	return func() { q.change(func(time.Time) { q.mu.disk.EndAwaitedSync() }) }
 }
 
-// SyncsBehind reports whether the syncs need all of the disk's time.
+// SyncsBehind reports whether syncs are using all of the disk's time.
 func (q *Queue) SyncsBehind() bool { return q.is((*iopolicy.Disk).SyncsBehind) }
 
-// Contended reports whether clients have waited for the disk lately, or the syncs are behind.
+// Contended reports whether clients have waited for the disk recently, or syncs are behind.
 func (q *Queue) Contended() bool { return q.is((*iopolicy.Disk).Contended) }
 
 func (q *Queue) is(state func(*iopolicy.Disk, time.Time) bool) bool {
@@ -95,7 +99,8 @@ func (q *Queue) is(state func(*iopolicy.Disk, time.Time) bool) bool {
 	return state(&q.mu.disk, time.Now())
 }
 
-// begin waits for a turn. The caller passes it to end, and waits only for the disk meanwhile.
+// begin waits for a grant. The caller must pass the grant to end, and must wait for nothing but the
+// disk in between.
 func (q *Queue) begin(r iopolicy.Request) iopolicy.Grant {
 	w := waiter{r, make(chan iopolicy.Grant, 1)}
 	q.change(func(time.Time) { q.mu.waiting[r.Class] = append(q.mu.waiting[r.Class], w) })
@@ -110,7 +115,7 @@ func (q *Queue) recordTransfer(t iopolicy.Grant) {
 
 func (q *Queue) end(t iopolicy.Grant) { q.change(func(now time.Time) { q.mu.disk.End(t, now) }) }
 
-// change applies an event under the lock, and then grants all turns that may begin.
+// change applies an event under the lock, and then grants all requests that may begin.
 func (q *Queue) change(event func(now time.Time)) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

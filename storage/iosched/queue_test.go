@@ -50,8 +50,9 @@ func (*coldFile) CachedUntil(off, _ int64) int64         { return off }
 func (*coldFile) ReadAt(p []byte, _ int64) (int, error)  { return len(p), nil }
 func (*coldFile) WriteAt(p []byte, _ int64) (int, error) { return len(p), nil }
 
-// compete runs endless work of the classes beside a client that makes four requests in a row after
-// each pause. It returns the client's median time, and each class's share of the volume's bytes.
+// compete runs continuous background work of the given classes, while a client makes four requests
+// in a row after each thinkTime. It returns the client's median latency, and each class's share of
+// the volume's bytes.
 func compete(t *testing.T, v *volume, thinkTime time.Duration, classes ...iopolicy.Class) (time.Duration, []float64) {
 	t.Helper()
 	const length = 10 * time.Second

@@ -9,11 +9,11 @@ import (
 	"github.com/karstlog/karst/storage/wal"
 )
 
-// badSectorFile reads zeros in place of the sectors of a journal's file that stay unreadable. Reads
-// must begin at a sector.
+// badSectorFile returns zeros for the persistently unreadable sectors of a journal file. Reads must
+// begin at a sector boundary.
 //
-// The journal is read twice, and both passes must see the same entries. So only the first pass
-// adds to the unreadable sectors, and the second one does not try them again.
+// The journal is read twice, and both passes must see the same entries. Only the first pass
+// therefore adds to the set of unreadable sectors, and the second pass does not retry them.
 type badSectorFile struct {
 	vfs.File
 	unreadable map[int64]bool // by position

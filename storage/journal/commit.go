@@ -11,11 +11,11 @@ import (
 // Request asks for the sync of a log.
 type Request struct {
 	Log *commitlog.Log
-	// Synced is the result: all earlier appends to the log are durable, or belong to an earlier
-	// request that is still in flight. Otherwise the log needs a sync of its own.
+	// Synced is the result. If it is true, all earlier appends to the log are durable, or belong to
+	// an earlier request that is still in flight. Otherwise the log needs its own sync.
 	Synced bool
 
-	name string // of the partition's directory
+	name string // name of the partition's directory
 	part commitlog.JournalSync
 }
 
@@ -49,8 +49,9 @@ func (c *commit) wait() error {
 	return c.err
 }
 
-// Sync makes the appends to the logs durable, as far as the journal takes them, and calls their
-// OnSynced. After an error, the requests that are not Synced are as if Sync had not been called.
+// Sync makes the appends to the logs durable, for each log that the journal accepts, and calls the
+// logs' OnSynced callbacks. After an error, the requests that are not Synced are left as if Sync
+// had not been called.
 func (j *Journal) Sync(requests []Request) error {
 	for len(requests) > 0 {
 		var c *commit
@@ -67,9 +68,9 @@ func (j *Journal) Sync(requests []Request) error {
 	return nil
 }
 
-// assemble makes a commit for the first requests, if they need one, and returns the rest. It checks
-// the logs under the journal's lock. So Release comes either after the entry of a log that is being
-// deleted, or there is no such entry.
+// assemble builds a commit for the first requests, if they need one, and returns the remaining
+// requests. It checks the logs under the journal's lock. For a log that is being deleted, this
+// ensures that Release either comes after the log's entry, or that no entry is added.
 func (j *Journal) assemble(requests []Request) (c *commit, rest []Request) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -97,7 +98,7 @@ func (j *Journal) assemble(requests []Request) (c *commit, rest []Request) {
 		return nil, requests
 	}
 	j.placeLocked(c)
-	for _, r := range c.requests { // a commit that fails may be replayed all the same
+	for _, r := range c.requests { // even a commit that fails may be replayed after a crash
 		h := j.mu.journaled[r.name]
 		if h == nil {
 			h = &journaledLog{name: r.name, first: c.place.ID}
@@ -156,8 +157,9 @@ func (j *Journal) placeLocked(c *commit) {
 	j.bytes.Add(size)
 }
 
-// write writes and syncs a commit that has its place. It fails if an earlier commit that was in
-// flight fails. The file then takes no more commits, so that the remains stay at its end.
+// write writes and syncs a commit that has been placed. It also fails if an earlier commit in
+// flight fails. The file then accepts no more commits, so that the remains of the failed ones stay
+// at its end.
 func (j *Journal) write(c *commit) error {
 	err := c.writeAfter.wait()
 	if err == nil {
@@ -175,7 +177,7 @@ func (j *Journal) write(c *commit) error {
 		j.mu.last = nil
 	}
 	j.mu.failed = c.err != nil && j.mu.last != nil
-	c.file, c.writeAfter, c.finishAfter = nil, nil, nil // or each commit would keep all earlier ones alive
+	c.file, c.writeAfter, c.finishAfter = nil, nil, nil // otherwise each commit would keep all earlier ones from being garbage collected
 	j.finishLocked(c, c.err == nil)
 	return c.err
 }
@@ -189,8 +191,8 @@ func (j *Journal) finishLocked(c *commit, stored bool) {
 	close(c.done)
 }
 
-// Release voids the entries of the partition directory with the given name, durably. It writes
-// nothing if there are none. The log must add no entries meanwhile.
+// Release durably invalidates the entries of the partition directory with the given name. It writes
+// nothing if there are none. The log must not add entries during the call.
 func (j *Journal) Release(name string) error {
 	c, err := j.placeRelease(name)
 	if c == nil {
@@ -205,8 +207,9 @@ func (j *Journal) Release(name string) error {
 	return nil
 }
 
-// placeRelease returns a commit with a release, or nil if none is needed. Unlike records, a release
-// has no other way to the disk. So it waits for a file, and extends one that is full.
+// placeRelease returns a commit with a release entry, or nil if none is needed. Unlike records, a
+// release entry cannot fall back on a segment sync. placeRelease therefore waits for a file to be
+// prepared, and extends a file that is full.
 func (j *Journal) placeRelease(name string) (c *commit, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

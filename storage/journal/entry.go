@@ -18,10 +18,11 @@ type entry struct {
 	bytes []byte
 }
 
-// released is the base of an entry without bytes, which voids the log's earlier entries.
+// released is the base offset of a release entry. Such an entry has no bytes, and invalidates the
+// log's earlier entries.
 const released = -1
 
-// appendHead appends all of an entry but its bytes, of which there will be size.
+// appendHead appends an entry without its batches, whose length is size.
 func (e *entry) appendHead(p []byte, size int64) []byte {
 	p = append(binary.AppendVarint(p, int64(len(e.log))), e.log...)
 	for _, n := range [...]int64{e.base, e.pos, e.end, size} {

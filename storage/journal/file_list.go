@@ -15,14 +15,16 @@ import (
 	"github.com/karstlog/karst/storage/wal"
 )
 
-// fileID names a file. The upper half of its number is random for each run of the broker, so that
-// the sectors of an earlier file never pass for those of a new one. The lower half counts.
+// fileID identifies a journal file. The upper half of its number is random for each run of the
+// broker, so that the sectors of an earlier file are never mistaken for those of a new one. The
+// lower half is a counter.
 type fileID struct {
 	number wal.ID
 	format wal.Format
 }
 
-// A release that does not know a prefix cannot empty the list, and so refuses the log directory.
+// A Karst release that does not know a file's prefix cannot remove that file from the list, and
+// therefore fails to open the log directory.
 var filePrefixes = [...]string{wal.Sequential: "karst.journal-", wal.Pipelined: "karst.journal-v2-"}
 
 func (id fileID) name() string {
@@ -41,15 +43,15 @@ func parseName(name string) (fileID, bool) {
 	return fileID{}, false
 }
 
-// listPath is the directory that lists the needed files, by an empty file of the same name for
-// each.
+// listPath returns the directory that lists the files needed for recovery. It contains an empty
+// file of the same name for each of them.
 func listPath(dir string) string { return filepath.Join(dir, dirstate.ShutdownFile) }
 
 // suffixRetired marks a file that is no longer needed.
 const suffixRetired = ".retired"
 
-// renameWithSuffix gives a file's name a suffix, durably. That comes before unlist, so a file without a
-// suffix is needed even if somebody has removed the list.
+// renameWithSuffix durably appends a suffix to a file's name. It is called before unlist, so a file
+// without a suffix is known to be needed even if the list has been deleted.
 func renameWithSuffix(fsys vfs.FS, dir string, id fileID, suffix string) error {
 	path := filepath.Join(dir, id.name())
 	if err := ignoreMissing(fsys.Rename(path, path+suffix)); err != nil {

@@ -12,37 +12,38 @@ import (
 	"github.com/karstlog/karst/storage/wal"
 )
 
-// Options say where a journal is, and what it takes.
+// Options configure the location and the limits of a journal.
 type Options struct {
 	FS  vfs.FS
 	Dir string    // the log directory
 	Run uuid.UUID // the random id of this run of the broker
 
-	// MinFileBytes and MaxFileBytes bound the size of a file, and are powers of two. A commit takes no
-	// more logs once it has half of MinFileBytes, and no log with more than a quarter.
+	// MinFileBytes and MaxFileBytes limit the size of a file, and are powers of two. A commit
+	// accepts no more logs once it has reached half of MinFileBytes, and accepts no log whose new
+	// bytes exceed a quarter of it.
 	MinFileBytes, MaxFileBytes int64
-	// MaxLogs is the most logs that may have records in the journal.
+	// MaxLogs is the maximum number of logs that may have records in the journal.
 	MaxLogs int
-	// OnSealed, unless nil, is called when a file takes no more commits. It must not block or call the
-	// journal.
+	// OnSealed, unless nil, is called when a file stops accepting commits. It must not block or
+	// call the journal.
 	OnSealed func()
 }
 
 // Journal writes the journal of one log directory. It runs no goroutine, and has no file until the
-// caller asks for one: the caller decides when to call Prepare, Sync and Retire. Each of these may
-// run beside the others, and several calls of Sync may run at the same time.
+// caller asks for one: the caller decides when to call Prepare, Sync and Retire. These methods may
+// run concurrently with each other, and so may several calls of Sync.
 type Journal struct {
 	o      Options
-	prefix string       // of the paths of the partitions in the log directory
-	bytes  atomic.Int64 // of the commits in all files
+	prefix string       // path prefix of the partitions in the log directory
+	bytes  atomic.Int64 // total size of the commits in all files
 	ready  atomic.Bool  // see Ready
 
 	listing sync.Mutex // held while files are created or removed; taken before mu
 
 	mu struct { // never held while a file is written or synced
 		sync.Mutex
-		sealed    []*file // the files that take no more commits, the oldest first
-		current   *file   // takes the commits
+		sealed    []*file // files that accept no more commits, the oldest first
+		current   *file   // the file that accepts commits
 		next      *file   // prepared to follow current
 		spares    []*file // retired files that can be overwritten
 		nextID    wal.ID
@@ -71,7 +72,7 @@ type journaledLog struct {
 	log         *commitlog.Log
 	name        string
 	end         int64  // the offset after those records
-	first, last wal.ID // bounds for the files that have them
+	first, last wal.ID // the range of files that may contain them
 }
 
 // New returns the journal of a log directory that has none on disk; see Pending.
@@ -86,14 +87,14 @@ func New(o Options) *Journal {
 // Bytes is the size of the commits that are not retired yet.
 func (j *Journal) Bytes() int64 { return j.bytes.Load() }
 
-// Ready reports whether the journal has a file that takes commits.
+// Ready reports whether the journal has a file that accepts commits.
 func (j *Journal) Ready() bool { return j.ready.Load() }
 
 // FileStats describes the files of a journal that are not retired.
 type FileStats struct {
 	TotalSize   int64 // the disk space of all of them
-	SealedBytes int64 // the size of the commits in those that take no more
-	HasCurrent  bool  // a file takes commits
+	SealedBytes int64 // the size of the commits in the sealed files
+	HasCurrent  bool  // a file accepts commits
 	HasNext     bool  // a file is prepared to follow that one
 }
 
@@ -122,7 +123,8 @@ func (j *Journal) listedLocked() []*file {
 	return listed
 }
 
-// sealLocked ends the commits to the current file. The next file, if any, takes its place.
+// sealLocked seals the current file, so that it accepts no more commits. The next file, if any,
+// replaces it.
 func (j *Journal) sealLocked() {
 	if j.mu.current != nil {
 		j.mu.sealed = append(j.mu.sealed, j.mu.current)
@@ -150,7 +152,8 @@ func (j *Journal) Close() error {
 	return r.Finish()
 }
 
-// Abandon closes the journal's descriptors and leaves its files for the next start.
+// Abandon closes the journal's file descriptors, and leaves its files for the next startup to
+// replay.
 func (j *Journal) Abandon() {
 	if !j.mu.TryLock() { // the disk hangs
 		return

@@ -15,16 +15,16 @@ import (
 	"github.com/karstlog/karst/storage/wal"
 )
 
-// Pending is the journal that a crash has left in a log directory. Until it is replayed, the
-// segments may lack records that counted as synced.
+// Pending is a journal that a crash has left in a log directory. Until it is replayed, the segments
+// may be missing records that were reported as synced.
 type Pending struct {
-	// Corruptions has the first damage of each file. The commits there are lost, and nothing says which
-	// logs they belonged to.
+	// Corruptions holds the first corruption in each file. The corrupt commits are lost, and it is
+	// unknown which logs they belonged to.
 	Corruptions []*files.CorruptError
 
 	fs           vfs.FS
 	dir          string
-	ids          []fileID // of the files that exist or are listed, the oldest first
+	ids          []fileID // the files that exist or are listed, the oldest first
 	listed       []fileID
 	retired      []fileID // if one is still listed, its retirement was interrupted
 	hasList      bool
@@ -125,7 +125,7 @@ func (p *Pending) eachEntry(visit func(n int64, e entry) error) (corruptions []*
 	return corruptions, nil
 }
 
-// readFile is wal.Read, for which a sector that stays unreadable is damage.
+// readFile is like wal.Read, but reports a persistently unreadable sector as corruption.
 func (p *Pending) readFile(f vfs.File, id fileID, visit func(commit []byte) error) (*files.CorruptError, error) {
 	firstPass := p.unreadable[id] == nil
 	if firstPass {
@@ -138,9 +138,9 @@ func (p *Pending) readFile(f vfs.File, id fileID, visit func(commit []byte) erro
 	return bad, err
 }
 
-// Remove deletes the journal, whose records the caller has made durable in the segments. A damaged
-// file is kept, with the suffix .damaged. An interrupted Remove leaves the newer files, which can
-// be replayed again.
+// Remove deletes the journal, whose records the caller has made durable in the segments. A corrupt
+// file is kept, with the suffix files.SuffixCorrupt. An interrupted Remove leaves the newer files,
+// which can be replayed again.
 func (p *Pending) Remove() error {
 	for _, id := range p.ids {
 		suffix, path := suffixRetired, filepath.Join(p.dir, id.name())

@@ -7,14 +7,15 @@ import (
 	"github.com/karstlog/karst/storage/wal"
 )
 
-// NextFileSize returns the length of the file that Prepare would add. It follows the bytes that wait
-// for retirement, so that a quiet journal is small and a busy one changes files seldom.
+// NextFileSize returns the size of the file that Prepare would add. The size grows with the bytes
+// that are waiting for retirement, so that a quiet journal is small and a busy one rarely switches
+// files.
 func (j *Journal) NextFileSize() int64 {
 	return min(max(int64(1)<<bits.Len64(uint64(j.Bytes())), j.o.MinFileBytes), j.o.MaxFileBytes)
 }
 
-// Prepare adds a file, unless one is prepared already. The file takes commits immediately if no
-// other does, and otherwise when the current one is full.
+// Prepare adds a file, unless one is prepared already. The new file accepts commits immediately if
+// there is no current file, and otherwise when the current file is full.
 func (j *Journal) Prepare() error { return j.prepare(j.NextFileSize()) }
 
 func (j *Journal) prepare(length int64) error {
@@ -61,8 +62,9 @@ func (j *Journal) beginFile(length int64) (f, spare *file) {
 	return &file{id: fileID{j.mu.nextID, wal.Pipelined}, length: length}, spare
 }
 
-// fill gives f its length, under a name that a replay ignores. Of a spare file it keeps only the
-// newest commits, so that older records do not stay on the disk indefinitely.
+// fill extends f to its length with zeros, under a name that a replay ignores. If it reuses a spare
+// file, it erases everything but that file's newest commits, so that older records do not stay on
+// the disk indefinitely.
 func (j *Journal) fill(f, spare *file) error {
 	path, written := j.path(f.id)+suffixRetired, int64(0)
 	if spare != nil {
@@ -78,7 +80,7 @@ func (j *Journal) fill(f, spare *file) error {
 	return errors.Join(wal.Zero(opened, written, f.length), opened.Close())
 }
 
-// remove deletes a file that is not listed. The next start removes what is left.
+// remove deletes a file that is not listed. If that fails, the next startup deletes the file.
 func (j *Journal) remove(f *file) error {
 	f.close()
 	return ignoreMissing(j.o.FS.Remove(j.path(f.id) + suffixRetired))
@@ -86,6 +88,6 @@ func (j *Journal) remove(f *file) error {
 
 func (f *file) close() {
 	if f.f != nil {
-		_ = f.f.Close() // all that counts is synced
+		_ = f.f.Close() // all acknowledged commits are already synced
 	}
 }

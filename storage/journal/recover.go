@@ -12,10 +12,10 @@ import (
 // errSync marks the failure of a sync of the segments.
 var errSync = errors.New("cannot sync the log segments")
 
-// Recover brings the records of the journal that a crash has left in a log directory into the
-// segments, and removes the journal. last is the state of that directory, which must not be in use.
-// Recover salvages what it can of a damaged journal, keeps the damaged files, and returns their
-// damage. It can be repeated after an error or a crash.
+// Recover replays the journal that a crash has left in a log directory into the segments, and
+// removes the journal. last is the state of that directory, which must not be in use. If the
+// journal is corrupt, Recover salvages the intact commits, keeps the corrupt files, and returns the
+// corruptions. It can be repeated after an error or a crash.
 func Recover(fsys vfs.FS, dir string, last *dirstate.State) ([]*files.CorruptError, error) {
 	p, err := Read(lenientFS{fsys}, dir)
 	if p == nil || err != nil {
@@ -36,13 +36,13 @@ func Recover(fsys vfs.FS, dir string, last *dirstate.State) ([]*files.CorruptErr
 	return p.Corruptions, p.Remove()
 }
 
-// losesRecords reports whether the journal's damage may have cost records. After a mere kill the
-// segments have them all, unless another program has run since.
+// losesRecords reports whether the journal's corruption may have caused a loss of records. If the
+// process was only killed, the segments contain all records, unless another program has run since.
 func (p *Pending) losesRecords(last *dirstate.State) bool {
 	return len(p.Corruptions) > 0 && (!last.PageCacheSurvived() || !p.hasList)
 }
 
-// restore makes durable in the segments what is left of the journal's records.
+// restore makes the journal's surviving records durable in the segments.
 func (p *Pending) restore(last *dirstate.State) error {
 	disk, err := p.fs.OpenDisk(p.dir)
 	if err == nil {
@@ -53,7 +53,8 @@ func (p *Pending) restore(last *dirstate.State) error {
 	switch {
 	case len(p.Corruptions) == 0:
 	case p.losesRecords(last):
-		// Nothing says which logs the lost commits belonged to, so all are in doubt.
+		// It is unknown which logs the lost commits belonged to, so a loss is suspected for all of
+		// them.
 		var d dirstate.SuspectedLosses
 		if err := d.Load(p.fs, p.dir); err != nil {
 			return err
@@ -76,7 +77,7 @@ func syncError(err error) error {
 	return fmt.Errorf("%w: %w", errSync, err)
 }
 
-// lenientFS puts up with a file system that cannot sync directories.
+// lenientFS tolerates a file system that cannot sync directories.
 type lenientFS struct{ vfs.FS }
 
 func (f lenientFS) SyncDir(name string) error { return vfs.SyncDirIfPossible(f.FS, name) }

@@ -18,19 +18,21 @@ import (
 // its many small entries in one write.
 const replayBufferBytes = 16 << 20
 
-// Replay writes the journal's records to their places in the segments, and syncs those. disk,
-// unless nil, syncs them all at once. Replay can be repeated, also after a crash. It writes even
-// what a segment seems to have, because the page cache may show bytes that a failed sync has
-// dropped.
+// Replay writes the journal's records to their positions in the segments, and syncs the segments.
+// If disk is not nil, it uses a single sync of the file system. Replay can be repeated, also after
+// a crash. It writes even the bytes that a segment appears to have, because the page cache may
+// contain bytes that a failed sync has not written.
 //
-// If a segment is missing bytes that the journal does not have, Replay raises the log's recovery
-// point above them. Recovery then reports corruption instead of truncating an incomplete write.
+// If a segment is missing bytes that the journal does not have either, Replay raises the log's
+// recovery point above them. Recovery then reports corruption instead of truncating an incomplete
+// write.
 //
-// Of a damaged journal, Replay salvages what it can. A lost commit may have held a release, so it
-// then writes only to a log's last segment, and never over other bytes.
+// If the journal is corrupt, Replay salvages the intact commits. A lost commit may have contained a
+// release entry, so Replay then writes only to a log's last segment, and never overwrites different
+// bytes.
 func (p *Pending) Replay(disk vfs.Disk) error {
 	r := replay{Pending: p, segments: map[segmentID]*segmentReplay{}}
-	if r.salvaging() && !p.hasList { // another program may have stopped cleanly since, and recorded the logs' ends
+	if r.salvaging() && !p.hasList { // another program may have shut down cleanly since, and recorded the logs' ends
 		if err := dirstate.RemoveShutdownMarkers(p.fs, p.dir); err != nil {
 			return err
 		}
@@ -69,11 +71,11 @@ type segmentID struct {
 type segmentReplay struct {
 	segmentID
 	path     string
-	pos      int64 // where buffered belongs
+	pos      int64 // the segment position of buffered
 	buffered []byte
 	size     int64 // position after the last entry
 	end      int64 // offset after it
-	skipped  bool  // the segment is gone, or no longer the one that the entries mean
+	skipped  bool  // the segment is gone, or is no longer the one that the entries refer to
 	lost     bool  // bytes below size are in neither the segment nor the journal
 }
 
@@ -102,8 +104,9 @@ func (r *replay) add(e entry) (err error) {
 	return r.writeAll()
 }
 
-// begin looks for a segment. Retention may have deleted it, but never a log's last one. That is
-// made again, because the journal may have the last copy of its records.
+// begin looks up a segment. Retention may have deleted it, but never deletes a log's last segment.
+// A missing last segment is therefore recreated, because the journal may have the last copy of its
+// records.
 func (r *replay) begin(id segmentID) (*segmentReplay, error) {
 	dir := filepath.Join(r.dir, id.log)
 	entries, err := r.fs.ReadDir(dir)
@@ -159,7 +162,7 @@ func (r *replay) write(s *segmentReplay) (err error) {
 	return err
 }
 
-// conflictsWith reports whether the file has other bytes than p at pos, apart from zeros.
+// conflictsWith reports whether the file has nonzero bytes at pos that differ from p.
 func conflictsWith(f vfs.File, p []byte, pos int64) (bool, error) {
 	have := make([]byte, len(p))
 	n, err := f.ReadAt(have, pos)

@@ -10,21 +10,23 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// RetireScope says which files a Retirement ends.
+// RetireScope selects the files that a Retirement covers.
 type RetireScope int
 
 const (
-	// RetireSealed is the files that take no more commits. Those that were filled are kept to be overwritten.
+	// RetireSealed selects the files that accept no more commits. Those that were filled completely
+	// are kept for reuse.
 	RetireSealed RetireScope = iota
-	// RetireUsed also includes the current file. No file is kept, so that its records leave the disk.
+	// RetireUsed also selects the current file. No file is kept for reuse, so that the records are
+	// removed from the disk.
 	RetireUsed
-	// RetireAll also includes the prepared file, so that the journal ends.
+	// RetireAll also selects the prepared file, so that no journal remains.
 	RetireAll
 )
 
-// Retirement ends the oldest files of a journal, once their logs are synced. The caller syncs the
-// logs with SyncLog, at its own pace, and then calls Finish. A journal has at most one Retirement
-// at a time, but one may be given up at any point.
+// Retirement removes the oldest files from a journal once their logs are synced. The caller syncs
+// the logs with SyncLog, at any rate that it chooses, and then calls Finish. A journal has at most
+// one Retirement at a time, but the caller may abandon one at any point.
 type Retirement struct {
 	j      *Journal
 	scope  RetireScope
@@ -63,8 +65,9 @@ func (r *Retirement) SyncLog(i int, sync func(*commitlog.Log) error) error {
 	if h.log.RecoveryPoint() >= h.end || sync(h.log) == nil {
 		return nil
 	}
-	// The log may be closed, deleted or corrupt, or lack the space for its epochs. Then its segments
-	// are still synced here, if they are there. After a failure of the disk this fails too.
+	// The log may be closed, deleted or corrupt, or have no disk space for its leader epochs. Sync
+	// its segments directly in that case, if they still exist. After a disk failure, this fails
+	// too.
 	fsys, dir := r.j.o.FS, filepath.Join(r.j.o.Dir, h.name)
 	entries, err := fsys.ReadDir(dir)
 	for _, e := range entries {
@@ -75,8 +78,8 @@ func (r *Retirement) SyncLog(i int, sync func(*commitlog.Log) error) error {
 	return ignoreMissing(cmp.Or(err, fsys.SyncDir(dir)))
 }
 
-// Finish ends the files, after SyncLog has succeeded for every log. It can be called again after an
-// error.
+// Finish retires the files, after SyncLog has succeeded for every log. It can be called again after
+// an error.
 func (r *Retirement) Finish() error {
 	for ; len(r.files) > 0; r.files = r.files[1:] {
 		if err := r.unlist(r.files[0]); err != nil {
@@ -91,8 +94,9 @@ func (r *Retirement) Finish() error {
 	return err
 }
 
-// unlist makes the oldest file unneeded. The journal forgets the file only after that is durable,
-// because Release must know of every entry that a crash could bring back.
+// unlist removes the oldest file from the list of files that recovery needs. The journal forgets
+// the file only after that change is durable, because Release must know about every entry that
+// could be replayed after a crash.
 func (r *Retirement) unlist(f *file) error {
 	j := r.j
 	_ = f.last.wait()
@@ -101,7 +105,7 @@ func (r *Retirement) unlist(f *file) error {
 	j.mu.Lock()
 	listed := j.listedLocked()
 	j.mu.Unlock()
-	if !slices.Contains(listed, f) { // a later Retirement has ended it
+	if !slices.Contains(listed, f) { // a later Retirement has already retired it
 		return nil
 	}
 	f.close()

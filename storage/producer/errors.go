@@ -2,8 +2,8 @@ package producer
 
 import "fmt"
 
-// OutOfOrderSequenceError refuses a batch of an idempotent producer that leaves a gap, goes back further than the five
-// batches that are remembered, or overlaps one of them in part.
+// OutOfOrderSequenceError rejects a batch of an idempotent producer that leaves a sequence gap, is
+// older than the five most recent batches, or partly overlaps one of them.
 type OutOfOrderSequenceError struct {
 	ProducerID int64
 	Epoch      int16
@@ -16,7 +16,7 @@ func (e *OutOfOrderSequenceError) Error() string {
 		e.ProducerID, e.Epoch, e.Sequence, e.Last)
 }
 
-// EpochError refuses a batch of a producer that was fenced by a newer epoch of the same id.
+// EpochError rejects a batch of a producer that was fenced by a newer epoch of the same id.
 type EpochError struct {
 	ProducerID    int64
 	Epoch, Newest int16
@@ -26,8 +26,8 @@ func (e *EpochError) Error() string {
 	return fmt.Sprintf("producer %d epoch %d is fenced by epoch %d", e.ProducerID, e.Epoch, e.Newest)
 }
 
-// TxnStateError refuses a batch that does not fit the state of its producer's transaction in this log: outside a
-// transaction while one is open, or a control batch of the wrong kind.
+// TxnStateError rejects a batch that does not match the state of its producer's transaction in this
+// log: a non-transactional batch while a transaction is open, or a control batch of the wrong kind.
 type TxnStateError struct {
 	ProducerID int64
 	Reason     string
@@ -35,8 +35,9 @@ type TxnStateError struct {
 
 func (e *TxnStateError) Error() string { return fmt.Sprintf("producer %d: %s", e.ProducerID, e.Reason) }
 
-// OpenTxnError refuses a batch that would join the open transaction of an older epoch, and share its
-// outcome. The producer may retry: the marker of that transaction is usually about to be written.
+// OpenTxnError rejects a batch that would join the open transaction of an older epoch, and share
+// its outcome. The producer may retry: the marker of that transaction is usually about to be
+// written.
 type OpenTxnError struct {
 	ProducerID       int64
 	Epoch, OpenEpoch int16
@@ -49,7 +50,7 @@ func (e *OpenTxnError) Error() string {
 		e.ProducerID, e.Epoch, e.OpenEpoch, e.First)
 }
 
-// CoordinatorEpochError refuses a transaction marker from a coordinator that a newer one has
+// CoordinatorEpochError rejects a transaction marker from a coordinator that a newer one has
 // replaced (KAFKA-16352).
 type CoordinatorEpochError struct {
 	ProducerID    int64
@@ -61,8 +62,8 @@ func (e *CoordinatorEpochError) Error() string {
 		e.ProducerID, e.Epoch, e.Newest)
 }
 
-// TxnChangedError refuses a guarded append because the producer's transaction state has changed since its TxnGuard was
-// taken.
+// TxnChangedError rejects a guarded append because the producer's transaction state has changed
+// since its TxnGuard was taken.
 type TxnChangedError struct{ Producer int64 }
 
 func (e *TxnChangedError) Error() string {

@@ -8,15 +8,16 @@ import (
 	"time"
 )
 
-// A producer's age counts from when this broker appended its last batch, since a live producer may
-// send old timestamps. Ages are the only part of the state that does not follow from the batches,
-// so a log's own snapshots store them; see EncodeSnapshotWithTimes.
+// A producer's age counts from the time at which this broker appended its last batch, because an
+// active producer may send old timestamps. These write times are the only part of the state that
+// cannot be derived from the batches, so a log's own snapshots store them; see
+// EncodeSnapshotWithTimes.
 
-// BytesPerProducer is about how much memory a producer takes in one log.
+// BytesPerProducer is the approximate memory that one producer's state takes in one log.
 const BytesPerProducer = 250
 
-// EstimateWriteTime returns the time to assume for a write of which only the client's timestamp and the
-// modification time of its file are known. Either may be wrong, so the later one counts.
+// EstimateWriteTime returns the time to assume for a write of which only the client's timestamp and
+// the modification time of its file are known. Either may be wrong, so the later one is used.
 func EstimateWriteTime(timestampMs, modifiedMs, nowMs int64) int64 {
 	if modifiedMs <= 0 {
 		return nowMs
@@ -24,14 +25,14 @@ func EstimateWriteTime(timestampMs, modifiedMs, nowMs int64) int64 {
 	return min(max(timestampMs, modifiedMs), nowMs)
 }
 
-// HasWriteTimes reports whether the state was read from a snapshot with ages, which was taken in the given
-// leader epoch.
+// HasWriteTimes reports whether the state was read from a snapshot that includes write times and
+// was taken in the given leader epoch.
 func (ps *State) HasWriteTimes(leaderEpoch int32) bool {
 	return ps.dated && ps.leaderEpoch == leaderEpoch
 }
 
-// FillWriteTimes completes a state that was read from a snapshot with the given modification time. It
-// estimates the ages that the snapshot lacks, and corrects those that lie in the future.
+// FillWriteTimes completes a state that was read from a snapshot with the given modification time.
+// It estimates the write times if the snapshot has none, and corrects those that lie in the future.
 func (ps *State) FillWriteTimes(modifiedMs, nowMs int64) {
 	for _, p := range ps.byID {
 		if !ps.dated {
@@ -41,9 +42,10 @@ func (ps *State) FillWriteTimes(modifiedMs, nowMs int64) {
 	}
 }
 
-// CopyWriteTime gives a replayed producer the age that it has in a later state of the same log. If that
-// state has forgotten the producer, so does this one, unless its transaction is open. A replay thus
-// renews nobody, and needs no more memory than the log had before.
+// CopyWriteTime gives a replayed producer the last write time that it has in a later state of the
+// same log. If that state has dropped the producer, so does this one, unless its transaction is
+// open. A replay therefore delays no producer's expiration, and needs no more memory than the log
+// had before.
 func (ps *State) CopyWriteTime(later *State, id int64) {
 	switch p, known := ps.byID[id], later.byID[id]; {
 	case p == nil:
@@ -54,7 +56,7 @@ func (ps *State) CopyWriteTime(later *State, id int64) {
 	}
 }
 
-// CopyWriteTimes is CopyWriteTime for every producer, before a replay up to the offset end.
+// CopyWriteTimes calls CopyWriteTime for every producer, before a replay up to the offset end.
 func (ps *State) CopyWriteTimes(later *State, end int64) {
 	ps.Txns.droppedBelow.Store(min(later.Txns.DroppedBelow(), end))
 	before := len(ps.byID)
@@ -64,8 +66,8 @@ func (ps *State) CopyWriteTimes(later *State, end int64) {
 	ps.shrinkFrom(before)
 }
 
-// DropIdle forgets the idle producers that are chosen, and returns their number. A producer is idle if
-// it has no open transaction, and its id is not below keepBelow.
+// DropIdle drops the idle producers for which chosen returns true, and returns their number. A
+// producer is idle if it has no open transaction, and its id is not below keepBelow.
 func (ps *State) DropIdle(keepBelow int64, chosen func(id, wroteMs int64) bool) int {
 	before, dropped, remembered := len(ps.byID), ps.Txns.DroppedBelow(), int64(math.MaxInt64)
 	for id, p := range ps.byID {
@@ -85,33 +87,36 @@ func (ps *State) DropIdle(keepBelow int64, chosen func(id, wroteMs int64) bool) 
 	return before - len(ps.byID)
 }
 
-// DroppedBelow returns an offset below which every batch is so old that its producer is forgotten,
-// unless it has written again.
+// DroppedBelow returns an offset below which every batch is so old that its producer has been
+// dropped, unless it has written again since.
 func (t *Txns) DroppedBelow() int64 { return t.droppedBelow.Load() }
 
-// DropIdleBelow forgets the idle producers that a leader has forgotten, given its DroppedBelow. To a
-// follower that copies a long log, all producers that it ever had would seem to have just written.
+// DropIdleBelow drops the idle producers that the leader has dropped; offset is the leader's
+// DroppedBelow. Without it, a follower that replicates a long log would treat every producer in
+// that log as if it had just written.
 func (ps *State) DropIdleBelow(offset, keepBelow int64) int {
 	n := ps.DropIdle(keepBelow, func(id, _ int64) bool { return ps.byID[id].offset < offset })
 	ps.skipped = ps.skipped || n > 0 // some may write again, and their last markers are gone
 	return n
 }
 
-// shrinkFrom copies the map if it has lost an eighth of its entries, since a map frees no memory.
+// shrinkFrom copies the map if it has lost an eighth of its entries, because a Go map never
+// releases memory.
 func (ps *State) shrinkFrom(before int) {
 	if len(ps.byID) < before-before/8 {
 		ps.byID = maps.Collect(maps.All(ps.byID))
 	}
 }
 
-// snapshotAgeDivisor is the share of its term that a producer can gain by a crash: an hour of a day.
+// snapshotAgeDivisor bounds how much a crash can delay a producer's expiration, as a fraction of
+// the expiration time: one hour of a day.
 const snapshotAgeDivisor = 24
 
-// Expire forgets the idle producers that have not written for the duration age. Deleting a
-// producer's segments does not expire it, because a retry may still be in flight.
+// Expire drops the idle producers that have not written for the duration age. Deleting a producer's
+// segments does not expire it, because a retry may still be in flight.
 //
-// It reports whether a snapshot is due, without which a crash would bring producers back or renew
-// those that have stopped writing.
+// It reports whether a snapshot is due. Without that snapshot, a crash would restore dropped
+// producers, or reset the age of those that have stopped writing.
 func (ps *State) Expire(now time.Time, age time.Duration, keepBelow int64) (snapshotDue bool) {
 	oldest, stopped := now.UnixMilli()-age.Milliseconds(), now.UnixMilli()-age.Milliseconds()/snapshotAgeDivisor
 	dropped := ps.DropIdle(keepBelow, func(id, wrote int64) bool {
@@ -121,10 +126,10 @@ func (ps *State) Expire(now time.Time, age time.Duration, keepBelow int64) (snap
 	return snapshotDue || dropped > 0
 }
 
-// KeepOnly forgets the producers that are not in known, unless they have an open transaction. known
-// is ordered by id. The snapshots in the object store have no ages, so a state that is only carried
-// from one to the next cannot expire producers by time. It uses KeepOnly to follow the log's own
-// state instead.
+// KeepOnly drops the producers that are not in known, unless they have an open transaction. known
+// is ordered by id. The snapshots in the object store have no write times, so a state that is only
+// derived from the previous such snapshot cannot expire producers by time. It uses KeepOnly to
+// follow the log's own state instead.
 func (ps *State) KeepOnly(known []Info) {
 	maps.DeleteFunc(ps.byID, func(id int64, p *entry) bool {
 		_, found := slices.BinarySearchFunc(known, id, func(i Info, id int64) int { return cmp.Compare(i.ID, id) })

@@ -22,7 +22,7 @@ type Marker struct {
 // ParseMarker reads a commit or abort marker that already has its offset. It returns false for any
 // other batch, including a marker that compaction has emptied.
 func ParseMarker(b batch.Batch) (Marker, bool) {
-	kind, epoch, _ := batch.ParseControl(b) // a damaged control batch ends no transaction
+	kind, epoch, _ := batch.ParseControl(b) // a corrupt control batch ends no transaction
 	if !kind.EndsTxn() || !b.Transactional() || b.ProducerID() < 0 {
 		return Marker{}, false
 	}
@@ -33,7 +33,8 @@ func ParseMarker(b batch.Batch) (Marker, bool) {
 	}, true
 }
 
-// Replay applies any batch of a log: data, a marker, or a control batch that ends nothing.
+// Replay applies any batch of a log: data, a transaction marker, or another control batch, which it
+// ignores.
 func (ps *State) Replay(b batch.Batch, nowMs int64) {
 	if !b.Control() {
 		ps.Apply(b, nowMs)

@@ -6,18 +6,19 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// A recovery of the metadata makes the leader epoch jump too, and much further than the end of a
-// copy. Producers may outlive it and retry a batch, so the log must not forget them. But it cannot
-// hold them to their sequences, since their last batches may be lost. And the jump may hide the end
-// of a copy, after which another producer can have the same id. So they become former producers,
-// who count as unknown except that their retries are recognized.
+// A recovery of the cluster's metadata also makes the leader epoch jump, and much further than the
+// end of an ingest does. Producers may survive the recovery and retry a batch, so the log must not
+// drop them. But it cannot enforce their sequences, because their last batches may be lost. And the
+// jump may conceal the end of an ingest, after which another producer can have the same id. So they
+// become former producers, which are treated as unknown except that their retries are recognized.
 
-// RecoveryEpochGap is a distance between leader epochs that is more than the end of a copy adds. Every
-// recovery makes it, also for a log that has later epochs than the recovered metadata.
+// RecoveryEpochGap is a jump of the leader epoch that is larger than the one at the end of an
+// ingest. Every metadata recovery makes a jump of this size, even for a log that has later epochs
+// than the recovered metadata.
 const RecoveryEpochGap = 250_000
 
-// markProducersFormer makes former producers of those without an open transaction, and reports whether
-// that has changed any.
+// markProducersFormer marks all producers without an open transaction as former producers, and
+// reports whether any has changed.
 func (ps *State) markProducersFormer() (changed bool) {
 	for _, p := range ps.byID {
 		if p.txnFirst < 0 && !p.former {
@@ -27,8 +28,8 @@ func (ps *State) markProducersFormer() (changed bool) {
 	return changed
 }
 
-// DropFormer forgets the former producers, and reports whether there were any. It is for a leader
-// that knows that the jump has ended a copy.
+// DropFormer drops the former producers, and reports whether there were any. A leader calls it if
+// it knows that the jump of the leader epoch has ended an ingest.
 func (ps *State) DropFormer() bool {
 	before := len(ps.byID)
 	maps.DeleteFunc(ps.byID, func(_ int64, p *entry) bool { return p.former })
@@ -43,7 +44,8 @@ func (ps *State) current(id int64) *entry {
 	return nil
 }
 
-// resume keeps the batches of a former producer whose next batch is b: it may still retry them.
+// resume makes a former producer current again if b continues its sequence. It keeps the producer's
+// recent batches, which may still be retried.
 func (ps *State) resume(b batch.Batch) {
 	if p := ps.byID[b.ProducerID()]; p != nil && p.former && p.epoch == b.ProducerEpoch() {
 		last, ok := p.last()
@@ -51,12 +53,12 @@ func (ps *State) resume(b batch.Batch) {
 	}
 }
 
-// findDuplicate returns the remembered batch of which b is a retry.
+// findDuplicate returns the recent batch of which b is a retry.
 //
-// Sequences alone do not show that where the producer's id and epoch may have been given out twice:
-// after a recovery, and for the first batch of an epoch whose transaction has ended. The timestamp
-// must then match too. If the broker sets the timestamps, only the first batch is in doubt, since
-// another producer would have begun with it.
+// Matching sequences are not sufficient if the producer's id and epoch may have been assigned
+// twice: after a metadata recovery, and for the first batch of an epoch whose transaction has
+// ended. The timestamp must then match too. If the broker sets the timestamps, only the first batch
+// is ambiguous, because another producer would have begun with that one.
 func (p *entry) findDuplicate(b batch.Batch) (BatchMetadata, bool) {
 	first := b.BaseSequence()
 	for _, s := range p.batches() {

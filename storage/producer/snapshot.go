@@ -10,23 +10,25 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// A .snapshot file is the producer state at the offset in its name (Kafka: ProducerStateManager.writeSnapshot):
+// A .snapshot file is the producer state at the offset in its name (Kafka:
+// ProducerStateManager.writeSnapshot):
 //
 //	version int16 = 1, crc uint32 (CRC-32C of all that follows), count int32, then per producer 46 bytes:
 //	producerId int64, epoch int16, lastSequence int32, lastOffset int64, offsetDelta int32, timestamp int64,
 //	coordinatorEpoch int32, currentTxnFirstOffset int64
 //
-// That is one batch per producer, and a retry of an older one would be refused after a restart. So Karst appends a block
-// that Kafka does not read: "KARST", version int8 = 1, then for each producer in the same order: count int8 (0 to 4) and
-// that many earlier batches, oldest first: lastSequence int32, lastOffset int64, offsetDelta int32, timestamp int64.
+// That is one batch per producer, so a retry of an older batch would be rejected after a restart.
+// Karst therefore appends a block that Kafka does not read: "KARST", version int8 = 1, then for
+// each producer in the same order: count int8 (0 to 4) and that many earlier batches, oldest first:
+// lastSequence int32, lastOffset int64, offsetDelta int32, timestamp int64.
 //
-// If any producer's TxnGuard.LastDecision may be needed, a second block follows: "ENDED", then that value
-// for each producer, as a uint64.
+// If any producer's TxnGuard.LastDecision may be needed, a second block follows: "ENDED", then that
+// value for each producer, as a uint64.
 //
 // The next block is "EPOCH", then the leader epoch of the last batch as an int32, if that is known.
 //
-// A log's own snapshots go on with "WROTE", then Txns.DroppedBelow, and the time and the offset of
-// each producer's last write, all as int64.
+// A log's own snapshots continue with "WROTE", then Txns.DroppedBelow, and the time and the offset
+// of each producer's last write, all as int64.
 //
 // If there are former producers, the last block is "FORMER", then the id of each as an int64.
 const (
@@ -42,12 +44,12 @@ const (
 	formerMagic       = "FORMER"
 )
 
-// EncodeSnapshot is the content of a .snapshot file without the producers' ages, in which replicas
-// differ.
+// EncodeSnapshot returns the content of a .snapshot file without the producers' write times, which
+// differ between replicas.
 func EncodeSnapshot(ps *State) []byte { return encodeSnapshot(ps, false) }
 
-// EncodeSnapshotWithTimes is the content of a .snapshot file with the producers' ages, which then count
-// as saved.
+// EncodeSnapshotWithTimes returns the content of a .snapshot file with the producers' write times,
+// which then count as saved.
 func EncodeSnapshotWithTimes(ps *State) []byte { return encodeSnapshot(ps, true) }
 
 func encodeSnapshot(ps *State, dated bool) []byte {
@@ -99,7 +101,7 @@ func encodeSnapshot(ps *State, dated bool) []byte {
 }
 
 // needsDecisionBlock reports whether a snapshot must store the id of the producer's last commit or
-// abort decision (p.ended). It must if the producer uses transactions and the id is known. A
+// abort decision (p.lastDecision). It must if the producer uses transactions and the id is known. A
 // snapshot without that block implies DecisionUnknown.
 func (p *entry) needsDecisionBlock() bool {
 	return p.lastDecision != DecisionUnknown && (p.txnFirst >= 0 || p.coordinatorEpoch >= 0)
@@ -112,8 +114,8 @@ func appendBatchEntry(p []byte, s BatchMetadata, timestamp int64) []byte {
 	return binary.BigEndian.AppendUint64(p, uint64(timestamp))
 }
 
-// DecodeSnapshot reads a .snapshot file. earlier is false when the block with the earlier batches is missing, as in
-// a file that Apache Kafka wrote. ok is false when the file is damaged.
+// DecodeSnapshot reads a .snapshot file. earlier is false when the block with the earlier batches
+// is missing, as in a file that Apache Kafka wrote. ok is false when the file is corrupt.
 func DecodeSnapshot(p []byte, maxIDs int) (ps *State, earlier, ok bool) {
 	be := binary.BigEndian
 	if len(p) < snapshotHeader || be.Uint16(p) != snapshotVersion || be.Uint32(p[2:]) != files.Checksum(p[6:]) {

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// The example of a snapshot that Apache Kafka 4.4 wrote.
+// kafkaSnapshot is a snapshot that Apache Kafka 4.4 wrote.
 const kafkaSnapshot = "0001 c6f4a307 00000001 0000000000000002 0000 000003e7 00000000000003e7 00000063 0000018bcfe58b28 ffffffff ffffffffffffffff"
 
 func TestDecodesKafkaSnapshot(t *testing.T) {
@@ -24,7 +24,8 @@ func TestDecodesKafkaSnapshot(t *testing.T) {
 		t.Fatal(diff)
 	}
 	p := EncodeSnapshot(ps)
-	// Kafka's part is byte for byte the same, but for the checksum, which covers the block behind it too.
+	// The part in Kafka's format is byte for byte the same as Kafka's, except for the checksum,
+	// which also covers the blocks that Karst appends.
 	if got, want := p[6:56], fixture.Unhex(kafkaSnapshot)[6:]; !slices.Equal(got, want) {
 		t.Fatalf("%x\n%x", got, want)
 	}

@@ -12,7 +12,8 @@ import (
 // (KIP-98, ProducerStateEntry.NUM_BATCHES_TO_RETAIN).
 const dedupeWindow = 5
 
-// BatchMetadata is the metadata of an appended batch, enough to recognize a retry and respond to it.
+// BatchMetadata describes an appended batch, in enough detail to recognize a retry and respond to
+// it.
 type BatchMetadata struct {
 	FirstSeq, LastSeq int32
 	LastOffset        int64
@@ -28,7 +29,7 @@ type entry struct {
 	id               int64
 	epoch            int16
 	n                int8 // number of batches in the field window
-	former           bool // it has not written since a recovery; see RecoveryEpochGap
+	former           bool // no write since a metadata recovery; see RecoveryEpochGap
 	saved            bool // a snapshot has the time of its last write
 	window           [dedupeWindow]BatchMetadata
 	coordinatorEpoch int32  // of the last transaction marker, -1 for none
@@ -75,7 +76,7 @@ type State struct {
 	skipped bool
 	// leaderEpoch is that of the last batch that was applied, or -1 if it is unknown; see IngestEpochGap.
 	leaderEpoch int32
-	dated       bool // it was read from a snapshot with ages
+	dated       bool // the state was read from a snapshot with write times
 }
 
 // NewState returns an empty state that keeps at most maxIDs producers.
@@ -90,11 +91,12 @@ func (ps *State) put(p *entry) {
 	ps.byID[p.id] = p
 }
 
-// Check decides whether the log accepts b. For a retry of one of the last five batches it returns that batch. It refuses
-// with *EpochError, *TxnStateError, *OpenTxnError or *OutOfOrderSequenceError.
+// Check decides whether the log accepts b. For a retry of one of the last five batches it returns
+// that batch. It rejects b with *EpochError, *TxnStateError, *OpenTxnError or
+// *OutOfOrderSequenceError.
 //
-// Fencing errors take precedence (KAFKA-19690). An unknown id may start at any sequence, because its state may have
-// expired (KIP-360).
+// Fencing errors take precedence (KAFKA-19690). An unknown id may start at any sequence, because
+// its state may have expired (KIP-360).
 func (ps *State) Check(b batch.Batch) (dup BatchMetadata, isDup bool, err error) {
 	if b.ProducerID() < 0 {
 		return BatchMetadata{}, false, nil

@@ -9,15 +9,15 @@ type TxnGuard struct {
 	Epoch  int16 // newest epoch of the producer, -1 when it is unknown here
 	First  int64 // first offset of its open transaction, -1 for none
 	Marker int64 // offset of its last marker, -1 for none since the log was opened
-	// LastDecision identifies the coordinator's commit or abort decision (batch.Marker.Decision) in the
-	// producer's last marker with the producer epoch Epoch. It is 0 if the log has had no such marker,
-	// and DecisionUnknown if the id is not known. If a transaction is open, it began after that decision.
-	// The value is derived from the log, and snapshots store it.
+	// LastDecision identifies the coordinator's commit or abort decision (batch.Marker.Decision) in
+	// the producer's last marker with the producer epoch Epoch. It is 0 if the log has had no such
+	// marker, and DecisionUnknown if the id is not known. If a transaction is open, it began after
+	// that decision. The value is derived from the log, and snapshots store it.
 	LastDecision uint64
 }
 
-// DecisionUnknown is the value of TxnGuard.LastDecision if the last marker has no decision id, or if the log
-// may have lost that marker.
+// DecisionUnknown is the value of TxnGuard.LastDecision if the last marker has no decision id, or
+// if the log may have lost that marker.
 const DecisionUnknown = math.MaxUint64
 
 // Guard returns the current transaction state of a producer.

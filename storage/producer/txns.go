@@ -17,7 +17,7 @@ type doneTxn struct{ first, marker int64 }
 // Txns holds the transactions that limit a log's last stable offset. It has its own lock, so that the high watermark can
 // move during an append.
 type Txns struct {
-	droppedBelow atomic.Int64 // see DroppedBelow; it is here because it is read without the lock too
+	droppedBelow atomic.Int64 // see DroppedBelow; stored here because it is also read without the lock
 
 	first atomic.Int64 // see FirstUnstableOffset
 	mu    struct {
@@ -55,7 +55,7 @@ func (t *Txns) end(producerID int64, d doneTxn) {
 	t.updateFirstLocked()
 }
 
-// AdvanceHighWatermark drops transactions whose marker lies below the high watermark.
+// AdvanceHighWatermark drops the transactions whose marker lies below the high watermark.
 func (t *Txns) AdvanceHighWatermark(highWatermark int64) {
 	if t.first.Load() < 0 {
 		return

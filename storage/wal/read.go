@@ -26,9 +26,10 @@ const (
 // reports that commit as corrupt.
 var ErrMalformed = errors.New("an entry cannot be read")
 
-// Read passes each intact commit of a file to visit, which must not keep it. It returns the first
-// corruption, and continues after it. A commit that a crash has interrupted is not corruption: it
-// ends the file, together with any commits that were in flight behind it. f must not come from Open.
+// Read passes each intact commit of a file to visit, which must not retain it. It continues after
+// corruption, and returns the first corruption that it found. A commit that a crash has interrupted
+// is not corruption: it marks the end of the file, and any later commits that were in flight are
+// ignored too. f must not come from Open.
 func Read(f vfs.File, format Format, id ID, visit func(commit []byte) error) (*files.CorruptError, error) {
 	size, err := f.Size()
 	if err != nil {
@@ -135,7 +136,7 @@ func (r *reader) belongs(index, first int) bool {
 }
 
 // assemble appends the commit that begins at the sector first to buffer. end is the sector after
-// the commit, or the first one that it lacks.
+// the commit, or the commit's first missing sector.
 func (r *reader) assemble(buffer []byte, first int) (commit []byte, end int, whole bool) {
 	for end = first; r.belongs(end, first); end++ {
 		s := r.sectors[end]

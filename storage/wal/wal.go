@@ -101,7 +101,8 @@ type Place struct {
 type Writer struct{ buffer []byte }
 
 // Commit writes a commit, which must not be empty, and syncs it. The commit counts as durable only
-// when all earlier commits of the file do. After an error, the file must take no further commit.
+// when all earlier commits of the file do. After an error, no further commit may be written to the
+// file.
 func (w *Writer) Commit(f vfs.File, at Place, commit []byte) error {
 	if _, err := f.WriteAt(w.encode(at, commit), at.Pos); err != nil {
 		return err

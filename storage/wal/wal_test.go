@@ -83,8 +83,8 @@ func TestCommitsOnTheRealFileSystem(t *testing.T) {
 	}
 }
 
-// Every changed byte is corruption at its sector, also in the last commit, and costs only its own
-// commit.
+// Every changed byte is reported as corruption of its sector, even in the last commit, and only the
+// commit that contains it is lost.
 func TestEveryChangedByteIsCorruption(t *testing.T) {
 	s := newSample(1)
 	for pos := range s.file {

@@ -1,6 +1,8 @@
-// Package chaos runs clusters of real processes under load while their processes are killed and stopped and their
-// network is cut, and then looks for every record that was acknowledged. It also measures how long writers have to wait
-// when a leader ends.
+// Package chaos runs clusters of broker processes under load, while it kills and pauses the
+// processes and partitions their network. It then checks that every acknowledged record is present.
+// It also measures how long producers stall when a leader fails.
+//
+// The tests that need root or network namespaces have the build tag ostest.
 package chaos
 
 import (
@@ -38,7 +40,7 @@ func scheduleSeed(t testing.TB) uint64 {
 	return *seed
 }
 
-// newCluster makes three brokers, for faults that take no committed record.
+// newCluster creates three brokers for a test whose faults must lose no committed record.
 func newCluster(t testing.TB, settings ...string) *proc.Cluster {
 	t.Helper()
 	c := proc.NewCluster(t, 3, settings...)
@@ -46,7 +48,7 @@ func newCluster(t testing.TB, settings ...string) *proc.Cluster {
 	return c
 }
 
-// leaderOf asks who leads a partition, until somebody does.
+// leaderOf waits until a partition has a leader, and returns its id.
 func leaderOf(t testing.TB, l *load, partition int32) int {
 	t.Helper()
 	cl := l.Client()
@@ -66,7 +68,7 @@ func leaderOf(t testing.TB, l *load, partition int32) int {
 	return 0
 }
 
-// checkHistory gives a history to the judges. faults are when something was broken on purpose.
+// checkHistory checks a history for safety and liveness. faults are the periods of injected faults.
 func checkHistory(t *testing.T, h check.History, faults []check.Fault) {
 	t.Helper()
 	workload.CheckHistory(t, h)
@@ -75,7 +77,7 @@ func checkHistory(t *testing.T, h check.History, faults []check.Fault) {
 
 var replicaName = regexp.MustCompile("^" + topic + `-\d+$`)
 
-// compareReplicas stops the brokers and holds the logs of all replicas against each other.
+// compareReplicas stops the brokers and compares the logs of all replicas.
 func compareReplicas(t *testing.T, brokers []*proc.Broker) {
 	t.Helper()
 	for _, b := range brokers {
@@ -91,7 +93,7 @@ func compareReplicas(t *testing.T, brokers []*proc.Broker) {
 		}
 		for _, dir := range dirs {
 			if !replicaName.MatchString(filepath.Base(dir)) {
-				continue // what a replica left that moved away
+				continue // left behind by a reassigned replica
 			}
 			h.Dumps = append(h.Dumps, dumpLog(t, dir, int32(i+1)))
 		}
@@ -102,7 +104,7 @@ func compareReplicas(t *testing.T, brokers []*proc.Broker) {
 	t.Logf("%d logs compared", len(h.Dumps))
 }
 
-// dumpLog reads a log that nobody has open. After a clean stop all of it is committed.
+// dumpLog reads a log that no broker has open. After a clean shutdown, all of it is committed.
 func dumpLog(t *testing.T, dir string, broker int32) check.ReplicaDump {
 	t.Helper()
 	var index int32
@@ -149,10 +151,11 @@ func dumpLog(t *testing.T, dir string, broker int32) check.ReplicaDump {
 	return d
 }
 
-// anyPartition asks longestGap for the worst of all partitions.
+// anyPartition makes longestGap consider all partitions.
 const anyPartition = -1
 
-// longestGap is the longest time without a success in a partition that overlaps a stretch of time.
+// longestGap returns the longest period without a successful write to a partition, among the
+// periods that overlap [from, to].
 func longestGap(h check.History, partition int32, from, to time.Duration) time.Duration {
 	longest := time.Duration(0)
 	for _, g := range check.Gaps(h) {

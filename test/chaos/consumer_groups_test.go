@@ -18,8 +18,8 @@ import (
 
 const loadGroup = "fleet"
 
-// groupLoad is the members of one group under load. It fails the test if a partition has two owners, a record is skipped, or a
-// record is read again after its commit was answered.
+// groupLoad runs the members of one consumer group. It fails the test if a partition has two
+// owners, a record is skipped, or a record is read again after its commit was acknowledged.
 type groupLoad struct {
 	t       *testing.T
 	c       *proc.Cluster
@@ -43,7 +43,7 @@ type groupPartition struct {
 
 type groupMember struct {
 	stop func()
-	gone bool // it polls no more; guarded by fleet.mu
+	gone bool // it has stopped polling; guarded by groupLoad.mu
 }
 
 func newGroupLoad(t *testing.T, members int, consumerProtocol bool) *groupLoad {
@@ -254,7 +254,8 @@ func TestConsumerGroupSurvivesCoordinatorFailures(t *testing.T) {
 	f.finish()
 }
 
-// A running group changes its protocol both ways without skipping a record.
+// A running group migrates between the two protocols, in both directions, without skipping a
+// record.
 func TestLargeGroupMigratesProtocolUnderLoad(t *testing.T) {
 	testkit.Slow(t)
 	const members, batch = 20, 5
@@ -272,7 +273,7 @@ func TestLargeGroupMigratesProtocolUnderLoad(t *testing.T) {
 	f.finish()
 }
 
-// The pauses are reported, not judged. Each partition gets a record every 80 ms.
+// The stalls are only logged, and have no limit. Each partition gets a record every 80 ms.
 func TestJoinAndLeaveDoNotStopOtherPartitions(t *testing.T) {
 	testkit.Slow(t)
 	f := newGroupLoad(t, 20, true)

@@ -21,8 +21,8 @@ type committer struct {
 	group               string
 	adm                 *kadm.Client
 	tried, acknowledged atomic.Int64
-	last                atomic.Int64 // when the last commit was answered, on the test's clock
-	gap                 atomic.Int64 // the longest time between two answers since reset
+	last                atomic.Int64 // when the last commit was acknowledged, on the test's clock
+	gap                 atomic.Int64 // the longest time between two responses since the last reset
 }
 
 func (c *committer) run(ctx context.Context, l *load) {
@@ -45,12 +45,13 @@ func (c *committer) run(ctx context.Context, l *load) {
 				break
 			}
 		}
-		time.Sleep(5 * time.Millisecond) // the pace of the load
+		time.Sleep(5 * time.Millisecond) // the commit rate
 	}
 }
 
-// TestGroupsSurviveKilledCoordinator kills the coordinator of groups under load: no commit that was answered is lost, none
-// goes back, no group waits longer than five seconds, and members keep their generation.
+// TestGroupsSurviveKilledCoordinator kills a group coordinator under load. No acknowledged commit
+// is lost, no offset decreases, no group stalls for more than five seconds, and members keep their
+// generation.
 func TestGroupsSurviveKilledCoordinator(t *testing.T) {
 	testkit.Slow(t)
 	const groups = 12
@@ -99,7 +100,7 @@ func TestGroupsSurviveKilledCoordinator(t *testing.T) {
 		}
 		c.Broker(coordinator).Kill()
 		killed := int64(l.Now())
-		for _, k := range all { // every group goes on before the killed broker is back
+		for _, k := range all { // every group resumes before the killed broker restarts
 			for k.last.Load() <= killed {
 				if time.Duration(int64(l.Now())-killed) > 20*time.Second {
 					t.Fatalf("%s stands still since its coordinator %d was killed", k.group, coordinator)
@@ -145,7 +146,8 @@ func coordinatorOf(t *testing.T, ctx context.Context, adm *kadm.Client, group st
 	}
 }
 
-// committedOf asks until a broker answers: the first one asked may be the one that was killed.
+// committedOf retries until a broker responds, because the first broker that it tries may be the
+// killed one.
 func committedOf(ctx context.Context, adm *kadm.Client, group string) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()

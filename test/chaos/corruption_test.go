@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// corruptions are ways to damage a partition's folder, given its segment files in order.
+// corruptions are ways to corrupt a partition's directory, given its segment files in order.
 var corruptions = []struct {
 	name string
 	do   func(segments []string) error
@@ -66,8 +66,9 @@ func rewrite(path string, change func([]byte) []byte) error {
 	return os.WriteFile(path, change(b), 0o644)
 }
 
-// All brokers are killed and broker 1 is damaged. It leads one partition and follows two, and it is back before broker 3.
-// No high watermark is checkpointed, so only the logs themselves show what was acknowledged.
+// All brokers are killed, and the logs of broker 1 are corrupted. It leads one partition and
+// follows two, and it restarts before broker 3. No high watermark is checkpointed, so only the logs
+// themselves show what was acknowledged.
 func TestCorruptReplicaAndKillOfAllBrokersLoseNoRecord(t *testing.T) {
 	testkit.Slow(t)
 	const partitions, each = 3, 28 // of 100 kB: three segments
@@ -101,7 +102,8 @@ func TestCorruptReplicaAndKillOfAllBrokersLoseNoRecord(t *testing.T) {
 	}
 }
 
-// Recovery does not read what lies below the recovery point. A consumer that cannot get past it makes the leader look.
+// Log recovery does not read below the recovery point. The leader finds the corrupt batch when a
+// consumer cannot get past it.
 func TestLeaderWithCorruptOldBatchIsReplaced(t *testing.T) {
 	const records = 28
 	c := newCluster(t, "log.segment.bytes=1048576")
@@ -130,7 +132,7 @@ func TestLeaderWithCorruptOldBatchIsReplaced(t *testing.T) {
 	}
 }
 
-// killAll kills all brokers at once: none has time to fence another.
+// killAll pauses all brokers before it kills them, so that none has time to fence another.
 func killAll(c *proc.Cluster) {
 	for _, b := range c.Brokers {
 		b.Signal(syscall.SIGSTOP)

@@ -14,16 +14,16 @@ import (
 
 var starve = flag.Duration("starve", 5*time.Second, "how long other processes take the processors from a cluster")
 
-// TestCPUStarvationFencesNoBroker: for a while there are twice as many busy processes as processors, beside brokers under
-// load. Nobody is taken for dead. How often the metadata log changes its leader is told, and not judged: other guests of the
-// machine may take more than the lease of 250 ms.
+// TestCPUStarvationFencesNoBroker runs twice as many busy processes as there are CPUs, next to
+// brokers under load. No broker may be fenced. Leader changes of the metadata log are only logged,
+// because other users of the machine may delay a broker for longer than the 250 ms lease.
 func TestCPUStarvationFencesNoBroker(t *testing.T) {
 	testkit.Slow(t)
 	c, l := startLoadedCluster(t, longTimeout)
 	was, fenced := quorumLeadership(t, c), fenceCount(c)
 	stop := burnCPU(t, 2*runtime.NumCPU())
 	elections := 0
-	for end := time.Now().Add(*starve); time.Now().Before(end); time.Sleep(time.Second) { // how long it lasts
+	for end := time.Now().Add(*starve); time.Now().Before(end); time.Sleep(time.Second) { // the length of the starvation
 		if now := quorumLeadership(t, c); now != was {
 			elections++
 			t.Logf("after %s: %s, before %s", l.Now().Round(time.Second), now, was)
@@ -64,13 +64,13 @@ func burnCPU(t *testing.T, processes int) (stop func()) {
 	return stop
 }
 
-// quorumLeadership is who leads the metadata log, and in which term.
+// quorumLeadership returns the leader and the term of the metadata log.
 func quorumLeadership(t *testing.T, c *proc.Cluster) string {
 	t.Helper()
 	return regexp.MustCompile(`controller [^\n]*`).FindString(c.MustKctl("cluster", "status"))
 }
 
-// fenceCount is how often brokers were taken for dead.
+// fenceCount returns how often brokers were fenced.
 func fenceCount(c *proc.Cluster) (n float64) {
 	for _, b := range c.Brokers {
 		n += b.Metric("karst_cluster_brokers_fenced_total")

@@ -25,12 +25,13 @@ import (
 const (
 	copyTopic        = "copy"
 	copyGroup        = "copiers"
-	outputValueShift = int64(1) << 40 // what an output's value is above its input's
+	outputValueShift = int64(1) << 40 // an output's value minus its input's
 )
 
-// TestExactlyOncePipelineSurvivesBrokerKills copies one topic into another in transactions that commit the offsets too, by members of a
-// group that join, leave and die all the time, while brokers are killed one by one and all at once. In the end each input
-// has one output, in order (KIP-98, KIP-447).
+// TestExactlyOncePipelineSurvivesBrokerKills copies one topic into another, in transactions that
+// also commit the consumed offsets. Group members keep joining, leaving and crashing, while brokers
+// are killed one at a time and all together. In the end, each input must have exactly one output,
+// in order (KIP-98, KIP-447).
 func TestExactlyOncePipelineSurvivesBrokerKills(t *testing.T) {
 	testkit.Slow(t)
 	c, l := startTxnCluster(t, 4, "group.min.session.timeout.ms=1000", "group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=4")
@@ -81,7 +82,7 @@ type copiers struct {
 	*load
 	cluster            *proc.Cluster
 	random             *rand.Rand
-	eager              bool // they give up all partitions before each rebalance
+	eager              bool // they revoke all partitions before each rebalance
 	members            []*copier
 	joined, left, died int
 	commits, aborts    atomic.Int64
@@ -89,11 +90,11 @@ type copiers struct {
 	log                io.Writer // of all members' clients
 }
 
-// churn lets a member join, leave or die again and again.
+// churn repeatedly makes a member join, leave or crash.
 func (g *copiers) churn(ctx context.Context) {
 	for {
 		select {
-		case <-time.After(500*time.Millisecond + time.Duration(g.random.IntN(1000))*time.Millisecond): // the pace of the load
+		case <-time.After(500*time.Millisecond + time.Duration(g.random.IntN(1000))*time.Millisecond): // the rate of membership changes
 		case <-ctx.Done():
 			return
 		}
@@ -104,7 +105,7 @@ func (g *copiers) churn(ctx context.Context) {
 			g.leave()
 		default:
 			g.die()
-			g.join() // its successor has the same transactional id, or that of one which left
+			g.join() // it reuses the transactional id of this member, or of one that left
 		}
 	}
 }
@@ -143,7 +144,8 @@ func (g *copiers) die() {
 	g.died++
 }
 
-// awaitCommittedEnds waits until the group has committed the ends of its inputs, and returns what it has committed.
+// awaitCommittedEnds waits until the group has committed the end offsets of its inputs, and returns
+// the committed offsets.
 func (g *copiers) awaitCommittedEnds() map[check.Partition]int64 {
 	g.T.Helper()
 	ends := map[int32]int64{}
@@ -155,7 +157,7 @@ func (g *copiers) awaitCommittedEnds() map[check.Partition]int64 {
 	adm := kadm.NewClient(cl)
 	at := map[check.Partition]int64{}
 	for deadline := time.Now().Add(90 * time.Second); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
-		ctx, cancel := context.WithTimeout(g.T.Context(), 10*time.Second) // one answer that does not come is no end
+		ctx, cancel := context.WithTimeout(g.T.Context(), 10*time.Second) // one lost response must not end the wait
 		offsets, err := groupoffsets.Fetch(ctx, adm, copyGroup)
 		cancel()
 		if err != nil {
@@ -183,13 +185,14 @@ func (g *copiers) end() {
 	g.running.Wait()
 }
 
-// copier is one member. It dies like a process that is killed: its connections are gone at once and nothing is said.
+// copier is one member. It crashes like a killed process: its connections close immediately, and it
+// does not leave the group.
 type copier struct {
 	*copiers
 	id             int
 	ctx            context.Context //nolint:containedctx // of the member's life
 	cancel         context.CancelFunc
-	leaveRequested chan struct{} // closed: it should leave
+	leaveRequested chan struct{} // closed to make it leave the group
 
 	mu struct {
 		sync.Mutex
@@ -226,7 +229,7 @@ func (m *copier) die() {
 	m.cancel()
 }
 
-// run is a member's life: what its client gives up on is begun anew by the next client.
+// run is a member's main loop. When a client fails, a new client retries its work.
 func (m *copier) run() {
 	defer m.cancel()
 	polling, stop := context.WithCancel(m.ctx)
@@ -263,7 +266,8 @@ func (m *copier) sessionOptions() []kgo.Opt {
 	return m.baseOptions(opts...)
 }
 
-// baseOptions is patient without the dial timeout, which excludes a dialer.
+// baseOptions resembles retryOptions, but has no dial timeout, which cannot be combined with a
+// custom dialer.
 func (m *copier) baseOptions(more ...kgo.Opt) []kgo.Opt {
 	return append([]kgo.Opt{
 		kgo.WithLogger(kgo.BasicLogger(m.log, kgo.LogLevelDebug, func() string { return fmt.Sprintf("%s copy-%d ", m.Now(), m.id) })),
@@ -273,7 +277,7 @@ func (m *copier) baseOptions(more ...kgo.Opt) []kgo.Opt {
 	}, more...)
 }
 
-// copy is one transaction. False: the client is of no use any more.
+// copy runs one transaction. It returns false if the client is no longer usable.
 func (m *copier) copy(ctx context.Context, s *kgo.GroupTransactSession) bool {
 	fetches := s.PollRecords(ctx, 100)
 	if fetches.NumRecords() == 0 {
@@ -282,7 +286,7 @@ func (m *copier) copy(ctx context.Context, s *kgo.GroupTransactSession) bool {
 	if err := s.Begin(); err != nil {
 		return false
 	}
-	var failed atomic.Bool // not a promise that is waited for: a dead client answers nobody
+	var failed atomic.Bool // not an awaited promise, because a dead client never completes one
 	fetches.EachRecord(func(r *kgo.Record) {
 		v, err := check.Value(r.Value)
 		if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// startLoadedCluster is a cluster of three with writers on it.
+// startLoadedCluster starts three brokers, with producers and a consumer.
 func startLoadedCluster(t *testing.T, step time.Duration) (*proc.Cluster, *load) {
 	t.Helper()
 	c := newCluster(t)
@@ -24,10 +24,10 @@ func startLoadedCluster(t *testing.T, step time.Duration) (*proc.Cluster, *load)
 	return c, l
 }
 
-// runWithoutFaults lets the load run for a while without faults; not a wait for anything.
+// runWithoutFaults lets the load run for a while. It does not wait for any condition.
 func runWithoutFaults() { time.Sleep(time.Second) }
 
-// TestKilledLeaderIsReplaced measures how long writers wait when the leader of a partition is killed.
+// TestKilledLeaderIsReplaced measures how long producers stall when a partition leader is killed.
 func TestKilledLeaderIsReplaced(t *testing.T) {
 	testkit.Slow(t)
 	c, l := startLoadedCluster(t, shortTimeout)
@@ -54,7 +54,8 @@ func TestKilledLeaderIsReplaced(t *testing.T) {
 	compareReplicas(t, c.Brokers)
 }
 
-// TestPausedLeaderIsReplaced measures the same for a leader that stands still, and lets it go on afterwards.
+// TestPausedLeaderIsReplaced measures how long producers stall when a leader gets SIGSTOP. The
+// leader is resumed afterwards.
 func TestPausedLeaderIsReplaced(t *testing.T) {
 	testkit.Slow(t)
 	c, l := startLoadedCluster(t, shortTimeout)
@@ -68,7 +69,7 @@ func TestPausedLeaderIsReplaced(t *testing.T) {
 		w.begin(id)
 		from := l.Now()
 		c.Broker(id).Signal(syscall.SIGSTOP)
-		time.Sleep(6 * time.Second) // how long it stands still
+		time.Sleep(6 * time.Second) // the length of the pause
 		c.Broker(id).Signal(syscall.SIGCONT)
 		w.end(p)
 		faults, victims = append(faults, check.Fault{What: "stop", From: from, To: l.Now()}), append(victims, p)
@@ -80,7 +81,8 @@ func TestPausedLeaderIsReplaced(t *testing.T) {
 	compareReplicas(t, c.Brokers)
 }
 
-// TestRollingRestartCausesNoClientErrors restarts all brokers in turn: no client sees an error, and writers hardly wait.
+// TestRollingRestartCausesNoClientErrors restarts all brokers in turn. No client sees an error, and
+// producers stall only briefly.
 func TestRollingRestartCausesNoClientErrors(t *testing.T) {
 	testkit.Slow(t)
 	c, l := startLoadedCluster(t, longTimeout)
@@ -103,7 +105,8 @@ func TestRollingRestartCausesNoClientErrors(t *testing.T) {
 	compareReplicas(t, c.Brokers)
 }
 
-// reportFailovers judges the history and tells the longest gap of the partition concerned in each fault.
+// reportFailovers checks the history, and logs the longest stall of the affected partition during
+// each fault.
 func reportFailovers(t *testing.T, l *load, what string, faults []check.Fault, victims []int32) {
 	t.Helper()
 	h := l.ReadBack()

@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// Followers are never dropped for their lag here: the full broker has to give way by itself, as leader and as follower.
+// Followers are never removed from the ISR for their lag in this test. The broker with the full
+// disk has to resign on its own, both as a leader and as a follower.
 func TestOSOneFullDiskOfThreeBlocksNoProducer(t *testing.T) {
 	testkit.NeedsRoot(t)
 	disk := t.TempDir()

@@ -62,7 +62,7 @@ func TestOSUnreachableLeaderIsReplacedDespiteShortLagTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	// Only the controller can still change an ISR when nobody reaches it.
+	// When no broker can reach the controller, only the controller itself can still change an ISR.
 	closed, _ := proc.DescribeQuorum(t, func(q kmsg.Request) (kmsg.Response, error) { return cl.Request(t.Context(), q) })
 	one, other := closed%3+1, (closed+1)%3+1
 	c.MustKctl("topic", "create", "t", "--assignments", fmt.Sprintf("0:%d,%d,%d", closed, one, other),
@@ -92,7 +92,7 @@ func TestOSBrokerRemovedWhileIsolatedShutsDown(t *testing.T) {
 	network.Partition(t, []int{4}, []int{1, 2, 3})
 	c.AwaitFinding("broker-down")
 	c.MustShell("kctl cluster decommission 4 --yes -b " + c.Broker(1).Addr)
-	for _, b := range c.Brokers[:3] { // so that no message about the removal is still on its way
+	for _, b := range c.Brokers[:3] { // so that no message about the removal is still in flight
 		b.Kill()
 		b.Start()
 	}

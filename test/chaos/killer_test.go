@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// startTxnCluster is a cluster of three with a topic, whose overdue transactions are aborted soon.
+// startTxnCluster starts three brokers with a topic. They abort timed-out transactions promptly.
 func startTxnCluster(t *testing.T, partitions int32, settings ...string) (*proc.Cluster, *load) {
 	t.Helper()
 	c := newCluster(t, append(settings, "transaction.abort.timed.out.transaction.cleanup.interval.ms=500")...)
@@ -39,7 +39,8 @@ func startTxnCluster(t *testing.T, partitions int32, settings ...string) (*proc.
 // worker is a client that runs transactions until ctx ends.
 type worker interface{ run(ctx context.Context) }
 
-// runWithKills lets four workers run while brokers are killed. It returns what they saw, with what is committed in the end.
+// runWithKills runs four workers while brokers are killed. It returns their history, including the
+// committed records at the end.
 func runWithKills(t *testing.T, partitions int32, start func(l *load, i int, seed uint64) worker) (check.History, *killer) {
 	t.Helper()
 	c, l := startTxnCluster(t, partitions)
@@ -59,20 +60,21 @@ func runWithKills(t *testing.T, partitions int32, start func(l *load, i int, see
 	return l.ReadBack(), a
 }
 
-// killer kills brokers and lets them come back.
+// killer kills brokers and restarts them.
 type killer struct {
 	t       *testing.T
 	cluster *proc.Cluster
 	load    *load
 	random  *rand.Rand
-	kills   int // how often something was killed
+	kills   int // the number of kills so far
 }
 
 func newKiller(t *testing.T, c *proc.Cluster, l *load, seed uint64) *killer {
 	return &killer{t: t, cluster: c, load: l, random: rand.New(rand.NewPCG(seed, 99))}
 }
 
-// killInRounds kills, each round, the broker that coordinates transactions, one at random, and all at once.
+// killInRounds kills, in each round, the transaction coordinator, then a random broker, and then
+// all brokers together.
 func (a *killer) killInRounds() {
 	for range *rounds {
 		a.kill(a.coordinator)
@@ -81,7 +83,8 @@ func (a *killer) killInRounds() {
 	}
 }
 
-// kill kills whom victims names after a calm while, and waits until they are back and all is well.
+// kill waits a moment, kills the brokers that victims returns, restarts them, and waits until the
+// cluster is healthy.
 func (a *killer) kill(victims func() []*proc.Broker) {
 	runWithoutFaults()
 	brokers := victims()
@@ -89,7 +92,7 @@ func (a *killer) kill(victims func() []*proc.Broker) {
 		b.Kill()
 	}
 	if len(brokers) == 1 {
-		runWithoutFaults() // the others go on
+		runWithoutFaults() // the other brokers run without it
 	}
 	for _, b := range brokers {
 		b.Launch()
@@ -104,7 +107,7 @@ func (a *killer) one() []*proc.Broker {
 	return []*proc.Broker{a.cluster.Broker(1 + a.random.IntN(len(a.cluster.Brokers)))}
 }
 
-// coordinator asks who coordinates transactions, until somebody does.
+// coordinator waits until there is a transaction coordinator, and returns it.
 func (a *killer) coordinator() []*proc.Broker {
 	a.t.Helper()
 	cl := a.load.Client()
@@ -121,8 +124,8 @@ func (a *killer) coordinator() []*proc.Broker {
 	return nil
 }
 
-// saveDiagnostics keeps, besides the logs, what the cluster says about itself and what everybody waits for, for one who looks for
-// the reason of a failure (go test -artifacts).
+// saveDiagnostics saves the cluster's status, its metrics and the goroutine stacks of brokers and
+// clients, for debugging a failure. `go test -artifacts` keeps them with the logs.
 func saveDiagnostics(t testing.TB, c *proc.Cluster) {
 	dir := filepath.Join(t.ArtifactDir(), fmt.Sprint("at-", time.Now().UnixMilli()))
 	if err := os.Mkdir(dir, 0o755); err != nil {
@@ -172,7 +175,7 @@ func saveDiagnostics(t testing.TB, c *proc.Cluster) {
 	save("clients", func(w io.Writer) error { return pprof.Lookup("goroutine").WriteTo(w, 2) })
 }
 
-// clientLog is a file for what clients say, kept as explain's are.
+// clientLog returns an artifact file for the clients' logs.
 func clientLog(t *testing.T) io.Writer {
 	t.Helper()
 	f, err := os.Create(filepath.Join(t.ArtifactDir(), "clients.log"))

@@ -16,11 +16,13 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// TestTransactionsStayIsolatedDuringBrokerKills reads partitions and appends to them in transactions while the coordinator of transactions,
-// another broker, and all brokers at once are killed. What the transactions saw of each other must have an order: no
-// aborted read, no read of a part, no circle of reads (Adya's G1a, G1b, G1c), and nothing of one that ended before another
-// began lies behind that one. Circles of writes alone (G0) are legal in Kafka's model between transactions at the same
-// time, and are counted.
+// TestTransactionsStayIsolatedDuringBrokerKills runs a list-append workload: transactions read
+// partitions and append to them, while the transaction coordinator, a random broker and all brokers
+// together are killed.
+//
+// The history must have no aborted read, intermediate read or cycle of reads (Adya's G1a, G1b and
+// G1c). A transaction that ended before another began must also have the lower offsets. Kafka's
+// model allows pure write cycles (G0) between concurrent transactions, so those are only counted.
 func TestTransactionsStayIsolatedDuringBrokerKills(t *testing.T) {
 	testkit.Slow(t)
 	h, a := runWithKills(t, 4, func(l *load, i int, seed uint64) worker {
@@ -61,13 +63,13 @@ type appender struct {
 	session  int
 	producer *kgo.Client
 	reader   *kgo.Client
-	at       map[int32]int64 // where the reader stands
+	at       map[int32]int64 // the consumer's position
 }
 
 func (w *appender) run(ctx context.Context) {
 	defer w.close()
 	for n := int64(1); ctx.Err() == nil; n++ {
-		if w.producer == nil { // at first, or after an outcome that nobody knows: a new process with the same id
+		if w.producer == nil { // at first, or after an unknown outcome: a new producer with the same id
 			w.session++
 			w.at = map[int32]int64{}
 			w.producer = w.Client(kgo.TransactionalID(w.id), kgo.TransactionTimeout(5*time.Second))
@@ -88,7 +90,7 @@ func (w *appender) close() {
 	}
 }
 
-// transact is one transaction of one to five steps. False: what became of it is unknown.
+// transact runs one transaction of one to five steps. It returns false if the outcome is unknown.
 func (w *appender) transact(id int64) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -121,7 +123,7 @@ func (w *appender) transact(id int64) bool {
 	return true
 }
 
-// append writes one to three records to a partition and waits for the answers.
+// append writes one to three records to a partition and waits for the responses.
 func (w *appender) append(ctx context.Context, txn int64) error {
 	partition := w.random.Int32N(w.partitions)
 	sender := check.Write{Process: w.process, Acks: -1, Idempotent: true, Txn: txn}
@@ -135,7 +137,8 @@ func (w *appender) append(ctx context.Context, txn int64) error {
 	return responses.Err()
 }
 
-// read goes on up to the stable offsets as they are now, or as far as it gets in a while: brokers may be down.
+// read consumes up to the current last stable offsets. It stops early after a timeout, because
+// brokers may be down.
 func (w *appender) read(ctx context.Context, txn int64) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

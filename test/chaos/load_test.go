@@ -18,13 +18,13 @@ import (
 
 const topic = "chaos"
 
-// load is the clients of the topic.
+// load is the set of clients that use the topic.
 type load struct {
 	*workload.Load
 	partitions int32
 }
 
-// loadOptions say how many clients there are.
+// loadOptions configure the clients of a load.
 type loadOptions struct {
 	Producers, Consumers int
 	Interval             time.Duration // between the records of a producer
@@ -34,35 +34,39 @@ func newLoad(t testing.TB, seeds []string, partitions int32) *load {
 	return &load{workload.New(t, seeds, retryOptions(longTimeout)...), partitions}
 }
 
-// Clients that measure take short steps: what they wait for a broker that stands still is in the figure, besides what the
-// cluster needs. A step below what a busy machine takes to answer would have them begin anew all the time.
+// These are request timeouts. Clients that measure a failover use the short one, because the time
+// that they wait for an unresponsive broker adds to the measurement. A timeout below the response
+// time of a busy machine would make them retry constantly.
 const (
 	longTimeout  = time.Second
 	shortTimeout = 200 * time.Millisecond
 )
 
-// retryOptions are the options of clients that find a new leader soon and never give a record up before the test does.
-// step is how long they wait for a broker that says nothing before they ask another.
+// retryOptions returns the options of a client that finds a new leader quickly, and retries a
+// record until the test ends. step is how long it waits for an unresponsive broker before it tries
+// another.
 func retryOptions(step time.Duration) []kgo.Opt {
 	opts := []kgo.Opt{
 		kgo.MetadataMinAge(step / 20), kgo.MetadataMaxAge(5 * time.Second), kgo.RetryTimeout(2 * time.Minute),
 		kgo.DialTimeout(step), kgo.RequestTimeoutOverhead(step), kgo.ProduceRequestTimeout(step),
 	}
-	if step < longTimeout { // up to ten dials to a broker that is cut off stand in line before the question who leads now
+	if step < longTimeout { // up to ten dials to an isolated broker are queued ahead of the metadata request
 		opts = append(opts, kgo.MaxVersions(pinnedVersions()), kgo.DialTimeout(step/4))
 	}
 	return opts
 }
 
-// pinnedVersions are versions that a client speaks without asking for them first: franz-go asks three times, each for as long as a
-// step, before it says that a broker cannot be reached, and all requests for that broker wait behind it.
+// pinnedVersions returns API versions that a client uses without an ApiVersions request. franz-go
+// would send that request three times, each with the full timeout, before it considers a broker
+// unreachable, and all other requests to that broker would wait behind it.
 func pinnedVersions() *kversion.Versions {
 	v := kversion.V4_1_0()
 	v.SetMaxKeyVersion((&kmsg.ApiVersionsRequest{}).Key(), -1)
 	return v
 }
 
-// createTopic returns when every broker has the topic: a producer gives up after five answers that it is unknown.
+// createTopic returns when every broker has the topic, because a producer fails after five
+// UNKNOWN_TOPIC_OR_PARTITION responses.
 func (l *load) createTopic(replicas int16) {
 	l.T.Helper()
 	cl := l.Client()
@@ -81,7 +85,7 @@ func (l *load) createTopic(replicas int16) {
 	}
 }
 
-// start lets the clients loose.
+// start starts the clients.
 func (l *load) start(o loadOptions) {
 	for range o.Producers {
 		l.Stream(topic, l.partitions, o.Interval, kgo.MaxBufferedRecords(2000))
@@ -114,9 +118,9 @@ func (l *load) read(r *kgo.Record, process int, seq int64, asked time.Duration) 
 	}
 }
 
-// watchEnds asks again and again how far the partitions can be read. A leader that is cut off from the others does not know
-// that it was replaced, and answers who does not name a leader epoch: as clients do (KIP-320), this one takes nothing from
-// an older leader once it has heard of a newer one.
+// watchEnds repeatedly records the partitions' high watermarks. An isolated leader does not know
+// that it was replaced, and still responds to requests without a leader epoch. Like other clients
+// (KIP-320), this one ignores an older leader once it has seen a newer one.
 func (l *load) watchEnds(ctx context.Context) {
 	cl := l.Client()
 	defer cl.Close()

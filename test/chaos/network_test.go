@@ -19,7 +19,7 @@ import (
 
 func run(m *testing.M) int { return network.Main(m, 5) }
 
-// startNetworkedCluster is a cluster whose brokers have a namespace each.
+// startNetworkedCluster starts a cluster in which each broker has its own network namespace.
 func startNetworkedCluster(t *testing.T, n int, settings ...string) *proc.Cluster {
 	t.Helper()
 	c := proc.NewClusterOf(t, n, network.OptionsFor)
@@ -33,7 +33,7 @@ func startNetworkedCluster(t *testing.T, n int, settings ...string) *proc.Cluste
 	return c
 }
 
-// nemesis breaks something for a while, in a cluster that was whole before, and says what.
+// nemesis injects random, temporary faults into a healthy cluster.
 type nemesis struct {
 	t   *testing.T
 	c   *proc.Cluster
@@ -52,7 +52,7 @@ func (n *nemesis) others(id int) (out []int) {
 	return out
 }
 
-// inject begins a fault and returns its name and its end.
+// inject begins a fault. It returns the fault's description, and a function that ends it.
 func (n *nemesis) inject() (string, func()) {
 	id := n.randomBroker()
 	if n.rng.IntN(2) == 0 {
@@ -104,7 +104,8 @@ func (n *nemesis) inject() (string, func()) {
 
 var duration = flag.Duration("duration", 20*time.Second, "how long TestOSFiveBrokersSurviveRandomFaults goes on")
 
-// TestOSFiveBrokersSurviveRandomFaults has what a life lacks: a heavy load, and a quorum of five that is cut in halves.
+// TestOSFiveBrokersSurviveRandomFaults covers what the soak test does not: a heavy load, and a
+// quorum of five that a network partition splits in two.
 func TestOSFiveBrokersSurviveRandomFaults(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 5)
@@ -119,7 +120,7 @@ func TestOSFiveBrokersSurviveRandomFaults(t *testing.T) {
 		from := l.Now()
 		what, over := n.inject()
 		t.Logf("%8.3f %s", from.Seconds(), what)
-		time.Sleep(time.Duration(500+n.rng.IntN(4500)) * time.Millisecond) // how long it lasts
+		time.Sleep(time.Duration(500+n.rng.IntN(4500)) * time.Millisecond) // the length of the fault
 		over()
 		faults = append(faults, check.Fault{What: what, From: from, To: l.Now()})
 	}
@@ -130,7 +131,8 @@ func TestOSFiveBrokersSurviveRandomFaults(t *testing.T) {
 	compareReplicas(t, c.Brokers)
 }
 
-// TestOSIsolatedLeaderIsReplaced measures how long writers wait when a leader is cut off from everybody.
+// TestOSIsolatedLeaderIsReplaced measures how long producers stall when a leader is isolated from
+// all brokers and clients.
 func TestOSIsolatedLeaderIsReplaced(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 3)
@@ -150,7 +152,7 @@ func TestOSIsolatedLeaderIsReplaced(t *testing.T) {
 		from := l.Now()
 		network.Partition(t, []int{id}, (&nemesis{c: c}).others(id))
 		network.CutClients(t, id)
-		time.Sleep(6 * time.Second) // how long it lasts
+		time.Sleep(6 * time.Second) // the length of the fault
 		network.Heal(t)
 		w.end(p)
 		faults, victims = append(faults, check.Fault{What: "cut", From: from, To: l.Now()}), append(victims, p)
@@ -162,11 +164,13 @@ func TestOSIsolatedLeaderIsReplaced(t *testing.T) {
 	compareReplicas(t, c.Brokers)
 }
 
-// partitionDuration is for a run by hand: a cut of 2 minutes, after which gossip has forgotten the dead for long.
+// partitionDuration is for manual runs. After a partition of 2 minutes, gossip has long since
+// removed the dead members.
 var partitionDuration = flag.Duration("apart", 6*time.Second, "how long TestOSClusterRecoversFromNetworkPartition cuts the network")
 
-// TestOSClusterRecoversFromNetworkPartition cuts one broker off from the others, while clients reach all: what kctl says is what the others
-// hold of it. When the network heals, all members see each other again.
+// TestOSClusterRecoversFromNetworkPartition isolates one broker from the others, while clients can
+// reach all of them. kctl must report the majority's view of that broker. When the network heals,
+// all members must see each other again.
 func TestOSClusterRecoversFromNetworkPartition(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 3)
@@ -187,7 +191,7 @@ func TestOSClusterRecoversFromNetworkPartition(t *testing.T) {
 	if want := fmt.Sprintf("broker %d ", id); code != 10 || !strings.Contains(out+output, want) {
 		t.Errorf("cluster health: status %d, %s%s", code, out, output)
 	}
-	time.Sleep(max(0, *partitionDuration-(l.Now()-from))) // how long it lasts
+	time.Sleep(max(0, *partitionDuration-(l.Now()-from))) // the length of the fault
 	network.Heal(t)
 	c.AwaitHealth()
 	for _, b := range c.Brokers {

@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/test/internal/network"
 )
 
-// Clients still reach the leader that is cut off, and ask it for what its successor has written.
+// Clients can still reach the isolated leader, and request schemas from it that its successor has
+// written.
 func TestOSSchemaRegistrySurvivesLeaderIsolation(t *testing.T) {
 	r := startRegistryLoad(t, startNetworkedCluster(t, 3))
 	for range *rounds {

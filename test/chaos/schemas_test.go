@@ -21,7 +21,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// registryLoad are eight writers of the schema registry, and a reader for each broker.
+// registryLoad runs eight writers of the schema registry, and a reader for each broker.
 type registryLoad struct {
 	t       *testing.T
 	c       *proc.Cluster
@@ -56,14 +56,14 @@ func (r *registryLoad) connect(b *proc.Broker) *kgo.Client {
 	return cl
 }
 
-// callRegistry returns status 0 if the broker does not answer.
+// callRegistry returns status 0 if the broker does not respond.
 func callRegistry(ctx context.Context, cl *kgo.Client, method, uri string, body []byte) (status int, respBody []byte) {
 	a, _ := kctlmsg.Schemas.Call(ctx, cl.SeedBrokers()[0], kctlmsg.SchemaRequest{Method: method, URI: uri, Body: body})
 	return a.Status, a.Body
 }
 
-// write moves on to another schema after a failure, whose outcome so stays unknown. Writers share
-// subjects, so they compete for versions too.
+// write continues with another schema after a failure, so the outcome of the failed request stays
+// unknown. Writers share subjects, so they also compete for versions.
 func (r *registryLoad) write(ctx context.Context, w int) {
 	cl := r.connect(r.c.Brokers[w%3])
 	defer cl.Close()
@@ -79,11 +79,11 @@ func (r *registryLoad) write(ctx context.Context, w int) {
 		} else if status != 0 && status < 500 {
 			r.t.Errorf("POST %s: %s", uri, respBody)
 		}
-		time.Sleep(30 * time.Millisecond) // paces the load
+		time.Sleep(30 * time.Millisecond) // limits the rate
 	}
 }
 
-// read asks for the newest acknowledged id, which a stale broker is most likely to lack.
+// read requests the newest acknowledged id, which a stale broker is most likely to be missing.
 func (r *registryLoad) read(ctx context.Context, b *proc.Broker) {
 	cl := r.connect(b)
 	defer cl.Close()
@@ -94,7 +94,7 @@ func (r *registryLoad) read(ctx context.Context, b *proc.Broker) {
 			if rand.N(2) == 0 {
 				uri = fmt.Sprintf("/subjects/%s/versions/%d/schema", v.Subject, v.Version)
 			}
-			short, cancel := context.WithTimeout(ctx, 200*time.Millisecond) // asks again during a fault
+			short, cancel := context.WithTimeout(ctx, 200*time.Millisecond) // retries during a fault
 			status, respBody := callRegistry(short, cl, "GET", uri, nil)
 			cancel()
 			if status != 0 && status < 500 && string(respBody) != v.Text {
@@ -115,7 +115,8 @@ func (r *registryLoad) awaitWrites() {
 	testkit.Eventually(r.t, "schemas are registered", func() bool { return len(r.snapshot()) >= n+24 })
 }
 
-// failLeader lets a fault hit the leader of the registry's topic until the others have gone on.
+// failLeader applies a fault to the leader of the registry's topic, until the other brokers have
+// made progress without it.
 func (r *registryLoad) failLeader(what string, begin, end func(id int)) {
 	r.c.AwaitHealth()
 	cl := r.connect(r.c.Brokers[0])
@@ -140,7 +141,7 @@ func (r *registryLoad) failLeader(what string, begin, end func(id int)) {
 	end(leader)
 }
 
-// checkSchemas compares what each broker has with what was acknowledged.
+// checkSchemas compares each broker's schemas with those that were acknowledged.
 func (r *registryLoad) checkSchemas() {
 	r.c.AwaitHealth()
 	r.awaitWrites()

@@ -30,7 +30,7 @@ type jobs struct {
 
 func poisoned(job int64) bool { return job%100 == 77 }
 
-// jobOf gives a damaged record the number 0, which nobody has written.
+// jobOf returns 0 for a corrupt record. No producer has written that number.
 func jobOf(r *kgo.Record) int64 {
 	job, _ := check.Value(r.Value)
 	return job
@@ -73,8 +73,9 @@ func drained(ctx context.Context, cl *kgo.Client) bool {
 		func(p kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition) bool { return p.Lag != 0 })
 }
 
-// TestShareGroupLosesNoRecordDuringFaults kills and stops the group's coordinator, which also leads partitions of the topic and of the
-// share state, and then restarts every broker. No job is lost or stuck, and none is delivered beyond the limit.
+// TestShareGroupLosesNoRecordDuringFaults kills and pauses the group's coordinator, which also
+// leads partitions of the topic and of the share state, and then restarts every broker. No job is
+// lost or stuck, and none is delivered beyond the limit.
 func TestShareGroupLosesNoRecordDuringFaults(t *testing.T) {
 	testkit.Slow(t)
 	c := newCluster(t, "offsets.topic.num.partitions=3", "share.coordinator.state.topic.num.partitions=3",

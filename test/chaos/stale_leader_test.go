@@ -20,7 +20,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// send writes a request of a version without tagged fields to one broker. The result waits for the response.
+// send writes a request to one broker, in a version without tagged fields. The returned function
+// waits for the response.
 func send[R kmsg.Response](t *testing.T, b *proc.Broker, req kmsg.Request) func() R {
 	t.Helper()
 	conn, err := net.Dial("tcp", b.Addr)
@@ -100,7 +101,8 @@ func TestOSStaleLeaderRewindsNoConsumer(t *testing.T) {
 	}
 }
 
-// The request waits in the socket of a stopped coordinator. That cannot receive the news when it continues, either.
+// The request waits in the socket of a paused coordinator. When the coordinator resumes, its
+// inbound traffic from other brokers is dropped, so it cannot learn that it was replaced.
 func TestOSPausedCoordinatorReturnsNoStaleOffset(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 3)

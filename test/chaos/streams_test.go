@@ -22,12 +22,12 @@ type streamsApp struct {
 	t       *testing.T
 	threads []*kmsg.StreamsGroupHeartbeatRequest // the next request of each
 	brokers []*proc.Broker
-	at      int // the broker that answered last
+	at      int // the broker that responded last
 }
 
 const streamsTasks = 12
 
-// request uses a new connection, because a client keeps a broker's list of APIs.
+// request uses a new connection, because a client caches a broker's list of APIs.
 func (a *streamsApp) request(req kmsg.Request) (kmsg.Response, error) {
 	cl, err := kgo.NewClient(kgo.SeedBrokers(a.brokers[a.at].Addr), kgo.MaxVersions(nil), kgo.RequestTimeoutOverhead(time.Second))
 	if err != nil {
@@ -49,7 +49,7 @@ func (a *streamsApp) add() {
 	})
 }
 
-// heartbeat tries the brokers in turn. No member may be fenced, and no epoch may go back.
+// heartbeat tries the brokers in turn. No member may be fenced, and no epoch may decrease.
 func (a *streamsApp) heartbeat(req *kmsg.StreamsGroupHeartbeatRequest) (resp *kmsg.StreamsGroupHeartbeatResponse) {
 	testkit.Eventually(a.t, "a coordinator", func() bool {
 		if reply, err := a.request(req); err == nil {
@@ -67,7 +67,8 @@ func (a *streamsApp) heartbeat(req *kmsg.StreamsGroupHeartbeatRequest) (resp *km
 	return resp
 }
 
-// step lets each thread follow one answer, the newest thread first. It reports whether the tasks are evenly divided.
+// step lets each thread act on one response, the newest thread first. It reports whether the tasks
+// are evenly divided.
 func (a *streamsApp) step() (even bool) {
 	for _, req := range slices.Backward(a.threads) {
 		if resp := a.heartbeat(req); resp.ActiveTasks != nil {
@@ -89,7 +90,7 @@ func (a *streamsApp) step() (even bool) {
 	return even
 }
 
-// Each fault hits the coordinator while a member still runs tasks that it was told to give up.
+// Each fault hits the coordinator while a member still runs tasks that the coordinator has revoked.
 func TestStreamsGroupSurvivesCoordinatorFailures(t *testing.T) {
 	testkit.Slow(t)
 	c := newCluster(t, "offsets.topic.num.partitions=1", "group.streams.initial.rebalance.delay.ms=0",

@@ -13,20 +13,20 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// timeline is what the cluster did about the faults of a test, by the brokers' own logs: the rest of a writer's gap is the
-// client's.
+// timeline measures the cluster's reaction to a test's faults, from the brokers' own logs. The rest
+// of a producer's stall is caused by the client.
 type timeline struct {
 	t      *testing.T
 	c      *proc.Cluster
 	l      *load
 	victim int // broker
 	at     time.Time
-	from   []int // where each broker's log was
+	from   []int // the length of each broker's log when the fault began
 	fenced []time.Duration
 	worst  time.Duration
 }
 
-// begin notes that a fault strikes now.
+// begin records that a fault begins now.
 func (w *timeline) begin(victim int) {
 	w.victim, w.at, w.from = victim, time.Now(), nil
 	for _, b := range w.c.Brokers {
@@ -34,8 +34,9 @@ func (w *timeline) begin(victim int) {
 	}
 }
 
-// end tells when the victim was fenced, which names the new leaders in the same entry of the metadata log, and when the
-// first write to the partition was acknowledged after that. The logs of the worst round are kept.
+// end logs when the victim was fenced, and when the first write to the partition was acknowledged
+// after that. The metadata log entry that fences a broker also elects the new leaders. The logs of
+// the worst round are saved.
 func (w *timeline) end(partition int32) {
 	w.t.Helper()
 	var logs strings.Builder
@@ -47,7 +48,7 @@ func (w *timeline) end(partition int32) {
 			fenced, by = at.Sub(w.at), i+1
 		}
 	}
-	if fenced < 0 { // it came back before anybody was sure
+	if fenced < 0 { // it returned before its failure was confirmed
 		w.t.Logf("broker %d was not fenced", w.victim)
 		return
 	}
@@ -71,8 +72,8 @@ func (w *timeline) end(partition int32) {
 
 func roundMillis(d time.Duration) time.Duration { return d.Round(time.Millisecond) }
 
-// firstWrite is how long after the fault the first write was acknowledged that completed after the fence; false when none is
-// yet.
+// firstWrite returns the time from the fault to the first write that was acknowledged after the
+// fencing. It returns false if there is none yet.
 func (w *timeline) firstWrite(partition int32, fenced time.Duration) (time.Duration, bool) {
 	w.t.Helper()
 	h := w.l.History()
@@ -86,7 +87,7 @@ func (w *timeline) firstWrite(partition int32, fenced time.Duration) (time.Durat
 	return first - struck, first >= 0
 }
 
-// fencedAt finds in a broker's log when it took another one for dead.
+// fencedAt returns the time at which a broker's log reports that the victim was fenced.
 func fencedAt(log string, victim int) (time.Time, bool) {
 	for line := range strings.Lines(log) {
 		var entry struct {
@@ -101,5 +102,5 @@ func fencedAt(log string, victim int) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// logSummary sums up.
+// logSummary logs the times from the faults to the fencing.
 func (w *timeline) logSummary() { logDurations(w.t, "from the fault to the fence", w.fenced) }

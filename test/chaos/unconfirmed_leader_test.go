@@ -35,7 +35,7 @@ func latestAt(t *testing.T, b *proc.Broker) func() kmsg.ListOffsetsResponseTopic
 	return func() kmsg.ListOffsetsResponseTopicPartition { return response().Topics[0].Partitions[0] }
 }
 
-// appendAt sends a record to one broker. The result waits for the error code.
+// appendAt sends a record to one broker. The returned function waits for the error code.
 func appendAt(t *testing.T, b *proc.Broker, acks int16) func() error {
 	t.Helper()
 	build := batch.NewBuilder(batch.BuilderOptions{})
@@ -54,8 +54,8 @@ func appendAt(t *testing.T, b *proc.Broker, acks int16) func() error {
 	return func() error { return kerr.ErrorForCode(response().Topics[0].Partitions[0].ErrorCode) }
 }
 
-// consumeWithKcat reads partition 0 with librdkafka, which knows only b to begin with. The result
-// counts the records so far.
+// consumeWithKcat reads partition 0 with librdkafka, with b as its only bootstrap server. The
+// returned function counts the records so far.
 func consumeWithKcat(t *testing.T, b *proc.Broker) func() int {
 	t.Helper()
 	out, err := os.Create(filepath.Join(t.TempDir(), "offsets"))
@@ -150,7 +150,7 @@ func TestOSStaleLeaderOfSmallISRRedirectsClients(t *testing.T) {
 	old.Await("be ready again", func() bool { status, _ := old.Readyz(); return status == http.StatusOK })
 }
 
-// Without a quorum nobody is fenced, however busy the machine of this test is.
+// Without a quorum, no broker can be fenced, however busy the test machine is.
 func TestOSPausedLeaderResumesServingWithoutQuorum(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 5)
@@ -172,7 +172,7 @@ func TestOSPausedLeaderResumesServingWithoutQuorum(t *testing.T) {
 	}
 	for range 2 {
 		leader.Signal(syscall.SIGSTOP)
-		time.Sleep(700 * time.Millisecond) // how long it stands still
+		time.Sleep(700 * time.Millisecond) // the length of the pause
 		appended, latest := appendAt(t, leader, -1), latestAt(t, leader)
 		leader.Signal(syscall.SIGCONT)
 		if err, code := appended(), latest().ErrorCode; err != nil || code != 0 {

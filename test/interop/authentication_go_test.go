@@ -29,7 +29,8 @@ func (a authAttempt) tlsConfig() *tls.Config {
 	return c
 }
 
-// authOutcome classifies an error by the library's own two. The Go libraries pass a TLS alert on as it is.
+// authOutcome classifies an error as the library's authentication error or its authorization error.
+// The Go libraries return a TLS alert unchanged.
 func authOutcome(err, authentication, authorization error) string {
 	switch {
 	case err == nil:

@@ -34,20 +34,21 @@ const (
 	notAuthorized    = "not authorized"
 )
 
-// The ways to log in that are not the name of a SASL mechanism.
+// These are the authentication methods that are not the name of a SASL mechanism.
 const (
 	byCertificate     = "certificate"
 	byDelegationToken = "delegation-token" // over SCRAM-SHA-256
 )
 
-// authAttempt is a login over TLS followed by one write. The secret of a certificate is the path of a PEM file with its key.
+// authAttempt is an authentication over TLS followed by one write. For a client certificate, the
+// secret is the path of a PEM file with its key.
 type authAttempt struct {
 	addr, ca, method, user, secret, topic string
 	want                                  string
 }
 
-// TestEveryClientAuthenticatesWithEveryMechanism tries every way to log in with a right and a wrong secret. Only alice may write, so a stored record proves
-// the principal.
+// TestEveryClientAuthenticatesWithEveryMechanism tries every authentication method with a correct
+// and a wrong secret. Only alice may write, so a stored record confirms the principal.
 func TestEveryClientAuthenticatesWithEveryMechanism(t *testing.T) {
 	all, admin := securedBroker(t)
 	python := []string{tool(t, "PYTHON"), filepath.Join("clients", "logins.py")}

@@ -25,7 +25,7 @@ func serve(t *testing.T, flags ...string) *proc.Broker {
 	return serveOn(t, "", flags...)
 }
 
-// serveOn is serve for flags that name the listeners; addr is one of them.
+// serveOn is like serve, for flags that define the listeners; addr is one of them.
 func serveOn(t *testing.T, addr string, flags ...string) *proc.Broker {
 	t.Helper()
 	b := proc.New(t, proc.Options{Addr: addr, Settings: []string{"num.partitions=4"}, Flags: flags})

@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// busyGroups are groups with two members each, which read the topic work from its end, 20 records
-// at a time. A group's name says its client, its protocol and how it commits.
+// busyGroups are consumer groups with two members each, which read the topic "work" from its end,
+// 20 records at a time. A group's name encodes its client, its protocol and how it commits.
 type busyGroups struct {
 	*cluster
 	t       *testing.T
@@ -169,7 +169,8 @@ func (b *busyGroups) awaitMembers() {
 	}
 }
 
-// reset moves partition 0 of all groups at once, and returns the function that waits for that.
+// reset resets the offset of partition 0 in all groups concurrently, and returns a function that
+// waits for the commands.
 func (b *busyGroups) reset(to int64) (wait func()) {
 	b.awaitMembers()
 	var resets sync.WaitGroup

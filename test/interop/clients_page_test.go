@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestClientsPage saves and runs each program of docs/tutorial.md as the page says, against a
-// broker of its own. Only the broker's address is replaced.
+// TestClientsPage saves and runs each program of docs/tutorial.md as the page describes, against
+// its own broker. Only the broker's address is replaced.
 func TestClientsPage(t *testing.T) {
 	page, err := os.ReadFile("../../docs/tutorial.md")
 	if err != nil {

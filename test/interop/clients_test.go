@@ -1,5 +1,6 @@
-// Package interop runs clients that others wrote against a broker process: what they write they must read back, record
-// by record, with keys and headers. scripts/interop.sh installs the clients and names them in the environment.
+// Package interop runs third-party clients and tools against broker processes. Each client must
+// read back what it has written, record by record, with keys and headers. scripts/interop.sh
+// installs the clients and passes their paths in environment variables.
 package interop
 
 import (
@@ -22,14 +23,15 @@ import (
 
 const count = 10_000
 
-// record i as each client writes it: a key, a value of changing length, two headers.
+// key, value and header describe record i as each client writes it: a key, a value of varying
+// length, and two headers.
 func key(i int) string   { return fmt.Sprintf("key-%05d", i) }
 func value(i int) string { return fmt.Sprintf("%d:%s", i, strings.Repeat("v", i%97)) }
 func header(i int) string {
 	return "h-" + strconv.Itoa(i%7)
 }
 
-// got is a record as it came back.
+// got is a record as a consumer received it.
 type got struct{ key, value, h1, h2 string }
 
 func want() []got {
@@ -40,7 +42,8 @@ func want() []got {
 	return out
 }
 
-// compare holds the records that came back against those that were sent, whatever the order of partitions.
+// compare checks the consumed records against those that were sent, regardless of the order of
+// partitions.
 func compare(t *testing.T, records []got) {
 	t.Helper()
 	sort.Slice(records, func(i, j int) bool { return records[i].key < records[j].key })
@@ -69,13 +72,13 @@ func TestSaramaRoundTrip(t *testing.T) {
 	}
 }
 
-// TestSaramaMessageSets speaks the formats from before 0.11, which have no headers.
+// TestSaramaMessageSets uses the message formats from before Kafka 0.11, which have no headers.
 func TestSaramaMessageSets(t *testing.T) {
 	t.Parallel()
 	for _, version := range []sarama.KafkaVersion{sarama.V0_8_2_0, sarama.V0_9_0_0, sarama.V0_10_0_0, sarama.V0_10_2_0} {
 		for _, codec := range []sarama.CompressionCodec{sarama.CompressionNone, sarama.CompressionGZIP, sarama.CompressionSnappy, sarama.CompressionLZ4} {
 			if codec == sarama.CompressionLZ4 && !version.IsAtLeast(sarama.V0_10_0_0) {
-				continue // the client refuses it: frames of that age had a wrong checksum
+				continue // the client rejects it: frames of that era had a wrong checksum
 			}
 			t.Run(version.String()+"/"+codec.String(), func(t *testing.T) { saramaRoundTrip(t, version, codec, 1000) })
 		}
@@ -182,7 +185,7 @@ func TestKafkaGoRoundTrip(t *testing.T) {
 	}
 	w := &kafkago.Writer{
 		Addr: kafkago.TCP(s.Addr), Topic: topic, Balancer: &kafkago.Hash{},
-		RequiredAcks: kafkago.RequireAll, // by default nobody knows when the records are there
+		RequiredAcks: kafkago.RequireAll, // by default the writer does not wait for acknowledgements
 		BatchTimeout: 5 * time.Millisecond, Compression: kafkago.Snappy, MaxAttempts: 50, WriteBackoffMin: 10 * time.Millisecond,
 	}
 	msgs := make([]kafkago.Message, count)
@@ -287,7 +290,8 @@ func TestConfluentKafkaGo(t *testing.T) {
 	}
 }
 
-// table is the text that kcat and the Java tools take and give: "h1:..,h2:..<tab>key<tab>value" lines.
+// table returns the text that kcat and the Java tools read and print:
+// "h1:..,h2:..<tab>key<tab>value" lines.
 func table() string {
 	var b strings.Builder
 	for i := range count {
@@ -371,7 +375,7 @@ func TestApacheConsoleTools(t *testing.T) {
 	compare(t, records)
 }
 
-// TestKafkaDumpToolReadsOurFiles lets Kafka's own log dump tool walk every file of a stopped broker.
+// TestKafkaDumpToolReadsOurFiles runs Kafka's own log dump tool on every file of a stopped broker.
 func TestKafkaDumpToolReadsOurFiles(t *testing.T) {
 	s := serve(t, "--set", "log.segment.bytes=1048576")
 	topic := topicName(t)

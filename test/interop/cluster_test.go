@@ -23,7 +23,7 @@ func serveCluster(t *testing.T, settings ...string) *cluster {
 func (c *cluster) bootstrap() string { return strings.Join(c.Bootstrap(), ",") }
 
 // awaitHealthy waits until all three brokers serve clients and all replicas are in sync. It fails
-// the test if a broker has ended, where AwaitHealth would count only the others.
+// the test if a broker has exited, whereas AwaitHealth would count only the others.
 func (c *cluster) awaitHealthy() {
 	for _, b := range c.Brokers {
 		b.Await("keep running and serve clients", func() bool { return b.Running() && b.ReportedReady() })
@@ -31,7 +31,7 @@ func (c *cluster) awaitHealthy() {
 	c.AwaitHealth()
 }
 
-// restart kills brokers and starts them again. While one is gone the others go on for a moment.
+// restart kills brokers and starts them again. The others run for a moment while one is down.
 func (c *cluster) restart(brokers ...*proc.Broker) {
 	for _, b := range brokers {
 		b.Kill()

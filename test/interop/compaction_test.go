@@ -19,8 +19,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// TestKafkaDumpToolReadsOurCompactedFiles lets Kafka's own log dump tool walk what compaction left of batches of every codec,
-// with tombstones, and a consumer see the last value of each key.
+// TestKafkaDumpToolReadsOurCompactedFiles runs Kafka's own log dump tool on compacted batches of
+// every codec, with tombstones. It also checks that a consumer sees the last value of each key.
 func TestKafkaDumpToolReadsOurCompactedFiles(t *testing.T) {
 	s := serve(t, "--set", "log.segment.bytes=1048576", "--set", "log.cleaner.backoff.ms=500", "--set", "log.cleaner.min.cleanable.ratio=0.01",
 		"--set", "log.cleanup.policy=compact", "--set", "log.cleaner.delete.retention.ms=0", "--set", "num.partitions=1")
@@ -82,8 +82,9 @@ func TestKafkaDumpToolReadsOurCompactedFiles(t *testing.T) {
 	}
 }
 
-// apacheConsumesCompacted lets Kafka's verifiable and console consumers read what compaction left: the same records in the
-// same order as kcat did, at ascending offsets, and the last value of each key at the end. No cleaner runs meanwhile.
+// apacheConsumesCompacted has Kafka's verifiable and console consumers read a compacted log. They
+// must get the same records in the same order as kcat, at ascending offsets, and end with the last
+// value of each key. No cleaner runs meanwhile.
 func apacheConsumesCompacted(t *testing.T, data, topic string, last map[string]string) {
 	t.Helper()
 	s := serve(t, "--data", data, "--set", "log.cleaner.enable=false", "--set", "log.cleanup.policy=compact")
@@ -154,8 +155,9 @@ func TestOldJavaClients(t *testing.T) {
 	}
 }
 
-// readUntilSignaled reads n records with the verifiable consumer of a release in which it never looks at --max-messages again
-// once it polls, but ends well when it is told to: leaving its group and closing take no time.
+// readUntilSignaled reads n records with the verifiable consumer of a Kafka release that ignores
+// --max-messages once it polls. The consumer must exit promptly when it is signaled: leaving its
+// group and closing take no time.
 func readUntilSignaled(t *testing.T, s *proc.Broker, version, topic string, n int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -199,13 +201,14 @@ func readUntilSignaled(t *testing.T, s *proc.Broker, version, topic string, n in
 	if len(seen) != n || !committed || !closed {
 		t.Fatalf("%d of %d records came back; committed: %t, closed: %t", len(seen), n, committed, closed)
 	}
-	if took := time.Since(signaledAt); took > 20*time.Second { // request.timeout.ms, at which it gives up, is more
+	if took := time.Since(signaledAt); took > 20*time.Second { // request.timeout.ms, at which it stops waiting, is longer
 		t.Errorf("it took %s to close", took)
 	}
 }
 
-// TestOldKafkaPython writes and reads with kafka-python 1.4 as a client of brokers from 0.8.2 on does: message sets of both
-// formats and all codecs of the time, and record batches, in one topic.
+// TestOldKafkaPython produces and consumes with kafka-python 1.4, configured for each broker
+// version from 0.8.2 on. One topic gets message sets in both old formats with all codecs of the
+// time, and record batches.
 func TestOldKafkaPython(t *testing.T) {
 	t.Parallel()
 	s := serve(t)

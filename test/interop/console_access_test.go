@@ -21,7 +21,7 @@ func TestAccessInChromium(t *testing.T) {
 	do("", "topic create solo --assignments 0:2")
 	do(strings.Repeat(strings.Repeat(rand.Text(), 400)+"\n", 500), "produce orders --compression none")
 	do("secret", "user create admin --password-file -")
-	do("", "acl create --allow admin --role admin") // this ends the access of everybody else
+	do("", "acl create --allow admin --role admin") // this revokes everybody else's access
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, "node", script, chromium, "http://"+c.Brokers[0].HTTP).CombinedOutput()

@@ -13,8 +13,8 @@ var (
 	loadPartitions = flag.Int("load-partitions", 12, "partitions of their topic")
 )
 
-// TestConsoleFindsAKeyAmongMillionsOfRecords measures time, so it needs a quiet machine. The key is in the oldest
-// record, which the search reaches last.
+// TestConsoleFindsAKeyAmongMillionsOfRecords measures time, so it needs an idle machine. The key is
+// in the oldest record, which the search reaches last.
 func TestConsoleFindsAKeyAmongMillionsOfRecords(t *testing.T) {
 	c := startRecordsConsole(t)
 	c.kctl("", fmt.Sprint("topic create big -p ", *loadPartitions))

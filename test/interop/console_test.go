@@ -42,7 +42,8 @@ func TestConsoleInChromium(t *testing.T) {
 	}
 }
 
-// The commands that an empty cluster and one without security show are run as they are printed.
+// The test runs the commands that the console shows for an empty cluster and for one without
+// security, exactly as they are printed.
 func TestConsoleCommandsWorkAsPrinted(t *testing.T) {
 	free, dir := proc.FreeAddrs(t), t.TempDir()
 	s := serveOn(t, free[0], "--listen", "PLAINTEXT://"+free[0], "--http-addr", free[1])

@@ -8,9 +8,10 @@ import (
 	"testing"
 )
 
-// network is the start of a script that runs in namespaces of its own, so that the default ports are free and every
-// process ends with the script. It makes the machines k1 to k3, which have no private address, and nameless, whose name does
-// not resolve. The script itself is one more machine on their network.
+// network begins a script that runs in its own namespaces, so that the default ports are free and
+// every process ends with the script. It creates the machines k1 to k3, which have no private
+// address, and the machine "nameless", whose name does not resolve. The script itself runs on one
+// more machine on their network.
 const network = `
 set -eu
 mount -t tmpfs tmpfs /run

@@ -9,8 +9,9 @@ import (
 	"github.com/confluentinc/confluent-kafka-go/v2/kafka"
 )
 
-// copyMember copies from in to out with librdkafka until it is killed. It ends with the first error: whoever started it
-// starts it again, and the new process goes on from what was committed.
+// copyMember copies the topic "in" to the topic "out" with librdkafka until it is killed. It exits
+// at the first error. Its parent then restarts it, and the new process resumes from the committed
+// offsets.
 func copyMember(bootstrap, id string) error {
 	p, err := kafka.NewProducer(&kafka.ConfigMap{
 		"bootstrap.servers": bootstrap, "transactional.id": id, "transaction.timeout.ms": 5000, "linger.ms": 0,
@@ -48,7 +49,7 @@ func copyMember(bootstrap, id string) error {
 	}
 }
 
-// copyBatch is what was read and is not yet copied.
+// copyBatch holds the records that have been consumed but not yet produced.
 type copyBatch struct {
 	producer *kafka.Producer
 	consumer *kafka.Consumer
@@ -56,7 +57,8 @@ type copyBatch struct {
 	next     map[int32]kafka.Offset
 }
 
-// rebalanced drops what was read: whoever has the partitions now reads on from what was committed.
+// rebalanced drops the consumed records. The partitions' new owner resumes from the committed
+// offsets.
 func (m *copyBatch) rebalanced(c *kafka.Consumer, e kafka.Event) error {
 	m.records, m.next = nil, nil
 	switch e := e.(type) {
@@ -68,7 +70,7 @@ func (m *copyBatch) rebalanced(c *kafka.Consumer, e kafka.Event) error {
 	return nil
 }
 
-// poll reads up to max records, or what there is.
+// poll reads up to max records, or as many as are available.
 func (m *copyBatch) poll(max int) error {
 	m.records, m.next = nil, map[int32]kafka.Offset{}
 	for deadline := time.Now().Add(200 * time.Millisecond); len(m.records) < max && time.Now().Before(deadline); {
@@ -88,8 +90,9 @@ func (m *copyBatch) poll(max int) error {
 	return nil
 }
 
-// copy is one transaction. The process ends when it hangs: librdkafka waits for ever, whatever its time limit, for a group
-// coordinator that has left the metadata before it could be asked (confluentinc/librdkafka issues 5456 and 5511).
+// copy runs one transaction. The process exits if it hangs: librdkafka ignores its timeout and
+// waits indefinitely for a group coordinator that has left the metadata before it could be
+// contacted (confluentinc/librdkafka issues 5456 and 5511).
 func (m *copyBatch) copy() error {
 	hung := time.AfterFunc(20*time.Second, func() { panic("a transaction does not end") })
 	defer hung.Stop()
@@ -124,7 +127,7 @@ func (m *copyBatch) copy() error {
 	return nil
 }
 
-// retryRetriable repeats what the client says may be repeated.
+// retryRetriable repeats a call while the client reports its error as retriable.
 func retryRetriable(ctx context.Context, call func() error) error {
 	for {
 		err := call()

@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// TestMain runs a member of the copying group where a test started this binary for that. Otherwise
-// it runs the tests, on the binary that KCTL names or that `make build` has left.
+// TestMain runs a member of a copyGroup if a test has started this binary for that purpose.
+// Otherwise it runs the tests against the binary in KCTL, or the one that `make build` has built.
 func TestMain(m *testing.M) {
 	if id := os.Getenv("KARST_TEST_COPY"); id != "" {
 		if err := copyMember(os.Getenv("KARST_TEST_BOOTSTRAP"), id); err != nil {
@@ -37,9 +37,9 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// TestConfluentKafkaGoCopiesExactlyOnce and TestJavaCopiesExactlyOnce copy a topic into another in transactions that commit
-// the offsets too, by processes of a group that are killed, as the brokers are, one by one and all at once. In the end each
-// record is there once, in order.
+// TestConfluentKafkaGoCopiesExactlyOnce and TestJavaCopiesExactlyOnce copy one topic into another,
+// in transactions that also commit the offsets. The group's processes and the brokers are killed,
+// both one by one and all together. In the end the output must have each record once, in order.
 func TestConfluentKafkaGoCopiesExactlyOnce(t *testing.T) {
 	copyUnderKills(t, func(bootstrap, id string) *exec.Cmd {
 		cmd := exec.Command(os.Args[0])
@@ -58,7 +58,8 @@ func TestJavaCopiesExactlyOnce(t *testing.T) {
 	})
 }
 
-// copyGroup is a group of two processes at work. One that ends is started again.
+// copyGroup is a consumer group of two processes that copy records. A process that exits is
+// restarted.
 type copyGroup struct {
 	c       *cluster
 	member  func(bootstrap, id string) *exec.Cmd
@@ -69,7 +70,7 @@ type copyGroup struct {
 		stopped bool
 		cmds    map[string]*exec.Cmd
 		starts  int
-		printed string // by the one that ended last
+		printed string // by the process that exited last
 	}
 }
 
@@ -96,7 +97,7 @@ func (g *copyGroup) run(id string) {
 		g.mu.Lock()
 		g.mu.printed = tail(printed.String())
 		g.mu.Unlock()
-		time.Sleep(100 * time.Millisecond) // one that cannot start does not keep the machine busy
+		time.Sleep(100 * time.Millisecond) // so that a process that cannot start does not spin
 	}
 }
 
@@ -156,7 +157,8 @@ func copyUnderKills(t *testing.T, member func(bootstrap, id string) *exec.Cmd) {
 	t.Logf("%d records, %d starts of members", sent, g.mu.starts)
 }
 
-// copiedRecords are the records of the output by partition, as a reader of committed records finds them.
+// copiedRecords returns the output topic's records by partition, as a read_committed consumer gets
+// them.
 func copiedRecords(t *testing.T, c *cluster) (byPartition map[string][]int, n int) {
 	t.Helper()
 	out := run(t, nil, kctl(t), "consume", "out", "-s", "start", "--exit", "--isolation", "read_committed", "-f", `%p %v\n`, "-b", c.bootstrap())

@@ -59,8 +59,8 @@ func post(url, lines string) error {
 	return nil
 }
 
-// The page reads from the first broker, and the test writes through the third. The second is killed
-// and so is the first, each while records are on their way.
+// The page reads from the first broker, and the test writes through the third. The second broker is
+// killed and then the first, each while records are in flight.
 func TestEventSourceMissesNoRecord(t *testing.T) {
 	page := emptyPage(t)
 	c := serveCluster(t, "karst.http.origins="+page)

@@ -21,8 +21,9 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// A Kafka in use is stopped and imported with its own server.properties. Its clients go on. Then Kafka
-// takes the directory back, and Karst imports it a second time. The steps are those of docs/migration.md.
+// A Kafka broker that is in use is stopped, and imported with its own server.properties. Its
+// clients continue. Then Kafka is restarted on the directory, and Karst imports it a second time.
+// The steps are those of docs/migration.md.
 func TestMigrationFromKafkaAndBack(t *testing.T) {
 	for name, release := range map[string]string{"KRaft": kafka4, "ZooKeeper": kafka3} {
 		t.Run(name, func(t *testing.T) {
@@ -40,7 +41,7 @@ func TestMigrationFromKafkaAndBack(t *testing.T) {
 type importMigration struct {
 	*realKafka
 	karst *proc.Broker
-	// These clients of the user alice live from Kafka's time into Karst's.
+	// These clients of the user alice keep running across the switch from Kafka to Karst.
 	producer, consumer, continued *kgo.Client
 	want                          map[string]string // the committed values of each topic
 }
@@ -258,7 +259,7 @@ func (m *importMigration) importIt() {
 }
 
 func (m *importMigration) doctor() string {
-	out, _ := exec.Command(kctl(m.t), "doctor", "-b", m.plain).CombinedOutput() // findings are a status
+	out, _ := exec.Command(kctl(m.t), "doctor", "-b", m.plain).CombinedOutput() // findings make the exit status nonzero
 	return string(out)
 }
 
@@ -298,7 +299,7 @@ func (m *importMigration) cleanUp() {
 }
 
 func (m *importMigration) rollBackToKafka() {
-	// Each start raises Karst's leader epochs further above Kafka's.
+	// Each restart raises Karst's leader epochs further above Kafka's.
 	data := m.karst.Data
 	for _, value := range []string{"o4", "o5"} {
 		stop(m.t, m.karst)
@@ -327,7 +328,8 @@ func (m *importMigration) rollBackToKafka() {
 	}
 }
 
-// javaMember reads on in the group app with Kafka's own client, which checks leader epochs.
+// javaMember resumes consuming in the group "app" with Kafka's own client, which checks leader
+// epochs.
 func (m *importMigration) javaMember(want string) {
 	got := run(m.t, nil, "java", javaArgs(tool(m.t, "KAFKA_JARS"), "org.apache.kafka.tools.consumer.ConsoleConsumer",
 		"--bootstrap-server", m.plain, "--group", "app", "--topic", "orders", "--timeout-ms", "30000",

@@ -88,9 +88,9 @@ func newRealKafka(t *testing.T, release string, settings ...string) *realKafka {
 	return k
 }
 
-// javaArgs starts every JVM of these tests. They are short-lived, so most of their cost is the
-// start: the optimizing compiler and the verification of classes are off. The JVM's own warnings
-// would go to stdout, which the tests compare.
+// javaArgs returns the arguments for every JVM in these tests. The JVMs are short-lived, so most of
+// their cost is startup, and the optimizing compiler and class verification are disabled. The JVM's
+// own warnings would go to stdout, which the tests compare.
 func javaArgs(jars string, args ...string) []string {
 	return append([]string{
 		"-Xms128m", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData",

@@ -17,17 +17,17 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// migrationPage is a reader of docs/migration.md, with a Kafka and a Karst.
+// migrationPage plays a user who follows docs/migration.md, with a Kafka broker and a Karst broker.
 type migrationPage struct {
 	*realKafka
 	karst    *proc.Broker
 	home     string
-	local    *strings.Replacer // the page's addresses and paths, to those of the test
+	local    *strings.Replacer // maps the page's addresses and paths to the test's
 	commands string            // where kctl goes without -b
 }
 
-// TestMigrationGuide runs every shell block of docs/migration.md in order: it mirrors a real Kafka, cuts
-// over and goes back, and then imports that Kafka's directory and goes back again.
+// TestMigrationGuide runs every shell block of docs/migration.md in order. It mirrors a real Kafka
+// broker, cuts over and rolls back, and then imports that broker's directory and rolls back again.
 func TestMigrationGuide(t *testing.T) {
 	t.Parallel()
 	p := &migrationPage{

@@ -13,7 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// What the mirror's test expects. A check fails on the first difference; only an await waits.
+// This file has the expectations of the mirror test. The check methods fail on the first
+// difference; only the await methods wait.
 
 func (m *mirrorMigration) logs(bootstrap string, committed bool, topics ...string) (logs partitionLogs) {
 	m.t.Helper()
@@ -24,7 +25,7 @@ func (m *mirrorMigration) logs(bootstrap string, committed bool, topics ...strin
 	return logs
 }
 
-// awaitMirrored waits until Karst has all that Kafka has now.
+// awaitMirrored waits until Karst has all records that Kafka has now.
 func (m *mirrorMigration) awaitMirrored() {
 	m.t.Helper()
 	var want kadm.ListedOffsets
@@ -45,7 +46,7 @@ func (m *mirrorMigration) awaitMirrored() {
 	})
 }
 
-// awaitMarkers waits until no transaction is open. The answer to a commit precedes its markers.
+// awaitMarkers waits until no transaction is open. The response to a commit precedes its markers.
 func (m *mirrorMigration) awaitMarkers() {
 	admin := m.admin(m.serving)
 	retryUntilDone(m.t, "the last transactions end", func(ctx context.Context) error {
@@ -105,8 +106,8 @@ func countsIn(logs partitionLogs) map[string][]string {
 	return counts
 }
 
-// checkMirrored compares both sides record by record, as a reader of everything and as one of committed
-// records. Each side compacts at its own pace.
+// checkMirrored compares both clusters record by record, with read_uncommitted and with
+// read_committed. Each cluster compacts independently.
 func (m *mirrorMigration) checkMirrored() {
 	for _, committed := range []bool{false, true} {
 		kafka, karst := m.logs(m.plain, committed), m.logs(m.karst, committed)
@@ -139,7 +140,7 @@ func (m *mirrorMigration) checkGroupOffsets() {
 			fetched, err := admin.FetchOffsets(ctx, group)
 			list = fetched.Offsets().Sorted()
 			for i := range list {
-				list[i].TopicID = kadm.TopicID{} // older releases do not say it
+				list[i].TopicID = kadm.TopicID{} // older releases do not return it
 			}
 			return errors.Join(err, fetched.Error())
 		})
@@ -188,8 +189,8 @@ func (m *mirrorMigration) checkTopics() {
 	}
 }
 
-// awaitACLsAndQuotas waits until Karst has the ACLs and quotas of Kafka, in which present has both and
-// absent has neither.
+// awaitACLsAndQuotas waits until Karst has the same ACLs and quotas as Kafka. The user present must
+// have both, and the user absent neither.
 func (m *mirrorMigration) awaitACLsAndQuotas(present, absent string) {
 	karst := m.admin(m.karst)
 	retryUntilDone(m.t, "ACLs and quotas", func(ctx context.Context) error {
@@ -223,8 +224,9 @@ func listACLsAndQuotas(ctx context.Context, admin *kadm.Client) (list []string, 
 	return slices.Sorted(slices.Values(list)), errors.Join(err, quotaErr)
 }
 
-// checkApplications holds the logs against what was acknowledged, and what the readers saw against
-// the logs: a beginning of each, without a gap or a repetition. With finished it must be all.
+// checkApplications compares the logs with what was acknowledged, and what the consumers received
+// with the logs. Each must be a prefix, without gaps or duplicates. If finished is set, each must
+// be complete.
 func (m *mirrorMigration) checkApplications(finished bool) {
 	logs, written := m.logs(m.serving, true), m.writers.committed()
 	read := map[string]map[string][]string{}
@@ -259,7 +261,7 @@ func (m *mirrorMigration) checkApplications(finished bool) {
 	m.checkCounts(logs, finished)
 }
 
-// withoutRetries drops the values that a writer without idempotence has sent twice.
+// withoutRetries drops the values that a non-idempotent producer has sent twice.
 func withoutRetries(id partitionID, values []string) []string {
 	if !strings.Contains(id.topic, "format") && id.topic != "shop.upgraded" {
 		return values
@@ -295,15 +297,15 @@ func (m *mirrorMigration) checkCounts(logs partitionLogs, finished bool) {
 	}
 }
 
-// checkRollback compares what an application reads on both sides. Offsets may differ only where
-// markers or compaction have left gaps.
+// checkRollback compares what an application reads from both clusters. Offsets may differ only
+// where markers or compaction have left gaps.
 func (m *mirrorMigration) checkRollback() {
 	kafka, karst := m.logs(m.plain, true), m.logs(m.karst, true)
 	for id, want := range karst {
 		got := kafka[id]
 		switch {
 		case strings.HasSuffix(id.topic, "-repartition"):
-			continue // Streams has deleted what it had read; the counts judge the rest
+			continue // Streams has deleted what it has read; the counts verify the rest
 		case compacted(id.topic):
 			got, want = got.lastOfEachKey(), want.lastOfEachKey()
 		case !strings.Contains(id.topic, "txn") && id.topic != "counts" && got.end != want.end:

@@ -47,8 +47,8 @@ func (j *javaApplications) do(fields ...string) error {
 	return nil
 }
 
-// startLibrdkafkaMember reads in the group librdkafka, and notes the records as the Java member
-// does. Stop commits and leaves the group.
+// startLibrdkafkaMember consumes in the group "librdkafka", and logs the records as the Java member
+// does. stop commits and leaves the group.
 func startLibrdkafkaMember(file, bootstrap string, topics []string) (stop func() error) {
 	out := orPanic(os.OpenFile(file, os.O_WRONLY|os.O_APPEND, 0))
 	member := orPanic(kafka.NewConsumer(&kafka.ConfigMap{
@@ -67,7 +67,7 @@ func startLibrdkafkaMember(file, bootstrap string, topics []string) (stop func()
 			default:
 			}
 			switch m := member.Poll(100).(type) {
-			case kafka.Error: // it retries by itself
+			case kafka.Error: // the client retries automatically
 				fmt.Fprintln(os.Stderr, "librdkafka:", m)
 			case *kafka.Message:
 				_, err = fmt.Fprintf(out, "%s/%d %s\n", *m.TopicPartition.Topic, m.TopicPartition.Partition, m.Value)
@@ -84,7 +84,8 @@ func startLibrdkafkaMember(file, bootstrap string, topics []string) (stop func()
 	})
 }
 
-// readByMember returns the values that a member has noted, as content has them, by partition.
+// readByMember returns the values that a member has logged, by partition, in the format of the type
+// content.
 func readByMember(file string) map[string][]string {
 	read := map[string][]string{}
 	for line := range strings.Lines(string(orPanic(os.ReadFile(file)))) {

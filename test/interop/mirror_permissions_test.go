@@ -38,16 +38,16 @@ var mirrorPermissions = []permission{
 	{"cluster", kadm.OpIdempotentWrite},
 }
 
-// permissionCase is a login that lacks one permission. The user, its topic, its group and its
+// permissionCase is a user who is missing one permission. The user, its topic, its group and its
 // mirror have the same name.
 type permissionCase struct {
 	name     string
 	missing  permission
-	preview  string // what the preview says; "": no permission is missing for the move
-	migrates bool   // whether the move is complete nevertheless
+	preview  string // expected in the preview; "": the migration is missing no permission
+	migrates bool   // whether the migration completes nevertheless
 }
 
-// Each permission is taken away in turn. The preview names it, or the move is complete.
+// Each permission is removed in turn. Either the preview reports it, or the migration completes.
 func TestMirrorWithEachPermissionMissing(t *testing.T) {
 	t.Parallel()
 	cases := []permissionCase{
@@ -73,14 +73,14 @@ func TestMirrorWithEachPermissionMissing(t *testing.T) {
 	for _, c := range cases {
 		c.prepare(k, source)
 	}
-	var all sync.WaitGroup // the cut-overs mostly wait
+	var all sync.WaitGroup // the cutovers mostly wait
 	defer all.Wait()
 	for _, c := range cases {
 		all.Go(func() { t.Run(c.name, func(t *testing.T) { c.migrate(t, k, karst) }) })
 	}
 }
 
-// prepare creates a topic with three records, a group that has read two, and the login.
+// prepare creates a topic with three records, a group that has read two, and the user.
 func (c permissionCase) prepare(k *realKafka, source *kadm.Client) {
 	_, err := source.CreateTopic(k.within(), 1, 1, nil, c.name)
 	k.must(err)
@@ -137,7 +137,7 @@ func (c permissionCase) migrate(t *testing.T, k *realKafka, karst string) {
 		}
 		return string(out), err
 	}
-	// The brokers give the source a few seconds for its answers, which a busy JVM may miss.
+	// The brokers give the source a few seconds to respond, which a busy JVM may exceed.
 	retryUntilDone(t, "the preview names what is missing, and nothing else", func(context.Context) error {
 		out, err := mirror("create", "--mirror-config", c.file(k), "--dry-run")
 		missing := slices.DeleteFunc(lines(out), func(line string) bool {

@@ -16,9 +16,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-// The mirror's test judges both clusters with this reader, which shares no code with Karst. It
-// sends Fetch requests itself, because a consumer does not say when it has passed the last marker
-// or gap of a partition.
+// The mirror test checks both clusters with the reader in this file, which shares no code with
+// Karst. It sends Fetch requests itself, because a consumer does not report when it has passed the
+// last marker or gap of a partition.
 
 type partitionID struct {
 	topic  string
@@ -46,8 +46,9 @@ type partitionLog struct {
 
 type partitionLogs map[partitionID]partitionLog
 
-// readLogs returns the partitions of some topics, or of all that are not internal. With committed
-// it returns what an application reads; without, aborted records and markers too.
+// readLogs returns the partitions of the given topics, or of all that are not internal. If
+// committed is set, it returns what an application reads; otherwise it includes aborted records and
+// markers.
 func readLogs(ctx context.Context, bootstrap string, committed bool, only ...string) (partitionLogs, error) {
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(int16(kmsg.Fetch), 12) // the last with topic names

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-// What the mirror's test does to Kafka besides writing and reading.
+// This file has what the mirror test does to the source cluster besides producing and consuming.
 
 func (m *mirrorMigration) createTopics() {
 	req := kmsg.NewPtrCreateTopicsRequest()
@@ -72,8 +72,8 @@ func (m *mirrorMigration) trim(topic string, start int64) {
 // highEpochTopics have a partition 0 that has seen hundreds of elections.
 var highEpochTopics = []string{"shop.none", "shop.txn-0", "shop.format1-gzip", "shop.empty"}
 
-// raiseEpochs saves those elections by writing their result into ZooKeeper. A reassignment that
-// changes nothing then makes the controller read it and add one.
+// raiseEpochs avoids running those elections by writing their result into ZooKeeper. A reassignment
+// that changes nothing then makes the controller read the epoch and increment it.
 func (m *mirrorMigration) raiseEpochs(epoch int32) {
 	if m.zooKeeper == "" {
 		return
@@ -131,7 +131,8 @@ func checkShareGroup(ctx context.Context, admin *kadm.Client) error {
 	return nil
 }
 
-// awaitCompaction waits until the mirror will meet gaps, in each kind of batch.
+// awaitCompaction waits until compaction has left gaps for the mirror to handle, in each kind of
+// batch.
 func (m *mirrorMigration) awaitCompaction() {
 	for _, topic := range []string{"table.format0", "table.format1", "table.lz4", "table.txn-10"} {
 		retryUntilDone(m.t, "Kafka compacts", func(context.Context) error {
@@ -192,7 +193,7 @@ func (m *mirrorMigration) createACLsAndQuotas() {
 	m.setQuota(kadm.AlterClientQuotaOp{Key: "consumer_byte_rate", Value: 1 << 10}, quotaOf("user", "bob"))
 }
 
-// changeACLsAndQuotas revokes what bob has and gives something to carol.
+// changeACLsAndQuotas revokes everything from bob and grants something to carol.
 func (m *mirrorMigration) changeACLsAndQuotas() {
 	deleted, err := m.source.DeleteACLs(m.within(), bobsACL())
 	m.must(err)
@@ -204,7 +205,8 @@ func (m *mirrorMigration) changeACLsAndQuotas() {
 	m.setQuota(kadm.AlterClientQuotaOp{Key: "producer_byte_rate", Value: 1 << 21}, quotaOf("user", "carol"))
 }
 
-// createMirrorUser returns a file with the login of a user who may only copy, freeze and go back.
+// createMirrorUser returns a file with the credentials of a user who may only mirror, freeze the
+// source and roll back.
 func (m *mirrorMigration) createMirrorUser() (file string) {
 	user := kadm.UpsertSCRAM{User: "mirror", Mechanism: kadm.ScramSha256, Iterations: 4096, Password: "secret"}
 	altered, err := m.source.AlterUserSCRAMs(m.within(), nil, []kadm.UpsertSCRAM{user})

@@ -17,11 +17,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// A Kafka with 50 topics is mirrored while it is written and read. The applications move to Karst,
-// go on there, move back and go on again. Each group must have read each record once.
+// A Kafka cluster with 50 topics is mirrored while applications produce and consume. The
+// applications migrate to Karst, continue there, migrate back and continue again. Each group must
+// have read each record once.
 //
-// Kafka 2.8 has the old message formats and is copied to three brokers. Kafka 3.9 is copied with a
-// login that has few rights. Both have high leader epochs. Kafka 4.4 has a share group, and its
+// Kafka 2.8 has the old message formats and is mirrored to three brokers. Kafka 3.9 is mirrored as
+// a user with few permissions. Both have high leader epochs. Kafka 4.4 has a share group, and its
 // Java group uses the new group protocol.
 func TestMirrorFromKafkaAndBack(t *testing.T) {
 	java := startJavaApplications(t)
@@ -136,7 +137,8 @@ func (m *mirrorMigration) startReaders(stores string) {
 	m.t.Cleanup(m.stopReaders)
 }
 
-// stopApplications stops the readers first, so that the groups stand in the middle of the logs.
+// stopApplications stops the consumers first, so that the groups' offsets are in the middle of the
+// logs.
 func (m *mirrorMigration) stopApplications() {
 	m.awaitReaders()
 	m.stopReaders()
@@ -184,7 +186,8 @@ func (m *mirrorMigration) startMirror() {
 		m.authFlags = []string{"--mirror-config", m.createMirrorUser()}
 		from = m.authFlags
 	}
-	// The brokers give the source a few seconds for its first answer, which a busy JVM may miss.
+	// The brokers give the source a few seconds for its first response, which a busy JVM may
+	// exceed.
 	for _, args := range [][]string{append(from, "--dry-run"), from} {
 		retryUntilDone(m.t, "create", func(context.Context) error {
 			out, err := m.mirror("create", append(args, "--timeout", "2m")...)
@@ -197,7 +200,7 @@ func (m *mirrorMigration) startMirror() {
 	m.awaitMirrored()
 }
 
-// changeSource does to the source what happens in the days before a cut-over.
+// changeSource makes the changes to the source that are typical of the days before a cutover.
 func (m *mirrorMigration) changeSource() {
 	m.raiseEpochs(700)
 	m.setFormat("2.8", "shop.upgraded")
@@ -214,11 +217,11 @@ func (m *mirrorMigration) changeSource() {
 	m.awaitACLsAndQuotas("carol", "bob")
 }
 
-// tryEarlyCutover cuts over while only the members of the groups are left at the source.
+// tryEarlyCutover attempts a cutover while only the groups' members are still active at the source.
 func (m *mirrorMigration) tryEarlyCutover() {
 	m.stopWriters()
 	m.awaitReaders()
-	// On a busy machine the time may be over before the source has stood still.
+	// On a busy machine, the timeout may expire before the source has become idle.
 	timeout := 2 * time.Second
 	retryUntilDone(m.t, "a refused cut-over names the groups", func(context.Context) error {
 		timeout *= 2
@@ -274,7 +277,7 @@ func (m *mirrorMigration) rollBackToKafka() {
 	m.checkApplications(true)
 }
 
-// leaveOldFormats goes back in two steps, since the old formats have no idempotent writes: the
+// leaveOldFormats rolls back in two steps, since the old formats have no idempotent writes: the
 // command fails for their topics, and resumes once the user has followed its advice.
 func (m *mirrorMigration) leaveOldFormats() {
 	if out, err := m.mirror("back"); err == nil || !strings.Contains(out, "message.format.version") {

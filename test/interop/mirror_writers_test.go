@@ -24,7 +24,7 @@ type sourceTopic struct {
 type writerKind struct {
 	codec         string
 	transactional bool
-	old           bool // no headers and no idempotence, which message formats 0 and 1 lack
+	old           bool // no headers and no idempotence, as in message formats 0 and 1
 }
 
 var codecs = map[string]kgo.CompressionCodec{
@@ -204,8 +204,8 @@ func (w *writers) write(ctx context.Context, cl *kgo.Client, kind writerKind, ro
 	return nil
 }
 
-// records returns a round's batch. Its first and third key come again and the others do not, so
-// compaction leaves gaps inside it. Its timestamps are not in order.
+// records returns a round's batch. Its first and third keys recur and the others do not, so
+// compaction leaves gaps inside it. Its timestamps are out of order.
 func (s sourceTopic) records(round int) (batch []*kgo.Record) {
 	keys := []string{
 		fmt.Sprint("a", round%4), fmt.Sprint("once", round), fmt.Sprint("b", round%6), fmt.Sprint("last", round),

@@ -87,7 +87,7 @@ func TestPrometheus(t *testing.T) {
 	for _, p := range board.Panels {
 		queries = append(queries, strings.NewReplacer("$job", "karst", "$__rate_interval", "5m").Replace(p.Targets[0].Expr))
 	}
-	// Security is off, no mirror or restore runs, and a sound cluster has no findings.
+	// Security is off, no mirror or restore is running, and a healthy cluster has no findings.
 	unused := regexp.MustCompile(`_tls_|_logins_|_mirror_|_restore_|_findings$`)
 	for _, name := range regexp.MustCompile(`[ (](karst_\w+)`).FindAllSubmatch(run("metrics", "rules"), -1) {
 		if name := string(name[1]); !unused.MatchString(name) {

@@ -18,8 +18,9 @@ import (
 	"google.golang.org/protobuf/reflect/protodesc"
 )
 
-// randomMessage returns a message with its parts in any order, and the full names of all messages
-// in it. Each has the same field, so only the position in a record tells them apart.
+// randomMessage returns a Protobuf message definition with its elements in random order, and the
+// full names of all messages in it. Each has the same field, so only the message indexes in a
+// record distinguish them.
 func randomMessage(r *rand.Rand, scope, name string, depth int) (text string, names []string) {
 	names = []string{scope + "." + name}
 	parts := []string{"string name = 1;", "option deprecated = true;", "enum E { Z = 0; B = 2; A = 1; }"}
@@ -44,9 +45,9 @@ type namedRecord struct {
 	Descriptor, Bytes []byte
 }
 
-// Records go between Confluent's serializers, kctl and HTTP, with the settings that the manual
-// calls safe. The subject of each topic begins with the file's text, except where JavaScript
-// registers its own.
+// Records are exchanged between Confluent's serializers, kctl and HTTP, with the settings that the
+// manual documents as safe. The subject of each topic begins with the file's text, except where
+// JavaScript registers its own.
 func TestProtobufMessageIndexesMatchConfluentSerializers(t *testing.T) {
 	t.Parallel()
 	s := serve(t)
@@ -121,7 +122,7 @@ func TestProtobufMessageIndexesMatchConfluentSerializers(t *testing.T) {
 	url := "http://" + s.HTTP + "/v1/topics/records/records"
 	check("HTTP", all, decodedNames(t, httpText(t, url+"?decode=true&max=1000")))
 
-	// Karst's encoders write the very bytes that the clients have read.
+	// Karst's encoders write exactly the bytes that the clients have read.
 	karst(decoded, "produce", "records", "--input", "jsonl")
 	if err := post(url, decoded); err != nil {
 		t.Fatal(err)

@@ -26,8 +26,9 @@ var toolClass = map[string]string{
 	"kafka-leader-election":     "org.apache.kafka.tools.LeaderElectionCommand",
 }
 
-// TestRunbookOutputMatchesKafkaTools goes through a runbook twice, once with Kafka's own tools and once with kctl under their
-// names, each with a topic and a group of its own, and compares what is printed and how it ends.
+// TestRunbookOutputMatchesKafkaTools runs a runbook twice: with Kafka's own tools, and with kctl
+// under their names. Each run has its own topic and group. The test compares their output and exit
+// statuses.
 func TestRunbookOutputMatchesKafkaTools(t *testing.T) {
 	jars := tool(t, "KAFKA_JARS")
 	s := serve(t, "--set", "group.initial.rebalance.delay.ms=0")
@@ -105,7 +106,7 @@ func TestRunbookOutputMatchesKafkaTools(t *testing.T) {
 		if theyFail != weFail {
 			t.Errorf("%s\nfails with Kafka's tool: %v, with ours: %v\n%s\n%s", step.command, theyFail, weFail, theirs, ours)
 		}
-		if theyFail { // the words of a refusal are the broker's; how they are framed is not compared
+		if theyFail { // the error text comes from the broker; the text around it is not compared
 			continue
 		}
 		if theirs != ours {
@@ -119,7 +120,8 @@ var (
 	addresses = regexp.MustCompile(`\d+\.\d+\.\d+\.\d+:\d+`)
 )
 
-// normalizeOutput takes out what differs by nature: names, ids, the width of columns, the order of lines and of json's keys.
+// normalizeOutput removes what is expected to differ: names, ids, column widths, and the order of
+// lines and of JSON keys.
 func normalizeOutput(out, who string) string {
 	out = strings.NewReplacer("topic-"+who, "TOPIC", "group-"+who, "GROUP").Replace(out)
 	out = addresses.ReplaceAllString(topicIDs.ReplaceAllString(out, "TopicId: ID"), "ADDRESS")
@@ -129,7 +131,7 @@ func normalizeOutput(out, who string) string {
 		if strings.HasPrefix(line, "Error") || strings.HasPrefix(line, "[") || line == "" {
 			continue
 		}
-		if i := strings.Index(line, "Configs: "); i >= 0 { // what the broker was started with is in them too
+		if i := strings.Index(line, "Configs: "); i >= 0 { // they also include the broker's static settings
 			parts := strings.Split(line[i+len("Configs: "):], ",")
 			slices.Sort(parts)
 			line = line[:i] + "Configs: " + strings.Join(parts, ",")

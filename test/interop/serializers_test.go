@@ -67,7 +67,7 @@ func TestConfluentSerializersRoundTrip(t *testing.T) {
 			}
 		})
 	}
-	// Each client spells the shared schema in its own way, and all get one version.
+	// Each client formats the shared schema differently, and all get the same version.
 	for _, suffix := range schemaSuffixes {
 		if got := httpText(t, registry+"/subjects/customer."+suffix+"/versions"); got != "[1]" {
 			t.Errorf("customer.%s has the versions %s", suffix, got)

@@ -36,7 +36,8 @@ func serveQueues(t *testing.T, binary string) *cluster {
 	return c
 }
 
-// startSpreadJobs starts the workers of a client. All but Java's max.poll.records are its defaults.
+// startSpreadJobs starts the workers of a client. They use the client's defaults, except for Java's
+// max.poll.records.
 func startSpreadJobs(t *testing.T, c *cluster, client, maxPoll string) *spreadJobs {
 	s := &spreadJobs{cluster: c, t: t, name: client}
 	c.MustKctl("topic", "create", client, "-p", "3")
@@ -58,7 +59,7 @@ func startSpreadJobs(t *testing.T, c *cluster, client, maxPoll string) *spreadJo
 	return s
 }
 
-// Write takes one byte for each job that has run.
+// Write receives one byte for each job that has run.
 func (s *spreadJobs) Write(p []byte) (int, error) {
 	s.lastMs.Store(time.Now().UnixMilli())
 	s.runs.Add(int64(len(p)))

@@ -27,7 +27,7 @@ type queueWorker struct {
 	done map[int64]bool
 }
 
-// delivered judges a delivery by a delay of 2 s and a first pause of 1 s.
+// delivered checks a delivery against a delay of 2 s and an initial backoff of 1 s.
 func (w *queueWorker) delivered(offset int64, delivery int32, ageMs int64, done bool) {
 	if due := int64(2000 + 1000<<(delivery-1) - 1000); ageMs < due {
 		w.t.Errorf("%s: delivery %d of offset %d came after %d ms, not %d", w.group, delivery, offset, ageMs, due)

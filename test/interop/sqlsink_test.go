@@ -54,7 +54,8 @@ func TestSinkIntoMariaDB(t *testing.T) {
 	sink(t, "mysql", dsn, sqlsink.Question)
 }
 
-// database is a directory for a database server, and the user who runs it: neither of them agrees to be root.
+// database is a directory for a database server, and the user who runs it. Neither server runs as
+// root.
 type database struct {
 	t   *testing.T
 	dir string
@@ -73,7 +74,7 @@ func newDatabase(t *testing.T, account string) database {
 		return d
 	}
 	u, err := user.Lookup(account)
-	if err != nil { // the package of the server alone makes no user
+	if err != nil { // the server package alone creates no user
 		u, err = user.Lookup("nobody")
 	}
 	if err != nil {

@@ -20,8 +20,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// TestSingleSignOnGuide gives a broker every block of settings in docs/oauth-sso.md, runs the page's
-// commands, and signs on at oidc-provider. Only addresses and paths are replaced.
+// TestSingleSignOnGuide configures a broker with every block of settings in docs/oauth-sso.md, runs
+// the page's commands, and signs in through oidc-provider. Only addresses and paths are replaced.
 func TestSingleSignOnGuide(t *testing.T) {
 	ca, free, other := certstest.NewCA("company"), proc.FreeAddrs(t), proc.FreeAddrs(t)
 	plain, console, withTokens, provider := free[0], free[1], free[2], free[3]

@@ -25,7 +25,7 @@ import (
 
 const tieredTopic = "clicks"
 
-// pass is one reading of the tiered topic to its last record.
+// pass is one read of the tiered topic, up to its last record.
 type pass struct {
 	isolation string
 	time      int64    // where it begins; 0: at offset 0
@@ -132,7 +132,7 @@ func writeTiered(t *testing.T, bootstrap string) (passes []pass, last int64) {
 			t.Fatal(err)
 		}
 	}
-	// A search by time finds markers too, so the records are later than those.
+	// A timestamp lookup also finds markers, so the records get later timestamps than the markers.
 	random, at := rand.NewChaCha8([32]byte{}), time.Now().Add(15*time.Minute).Truncate(time.Second)
 	middle := at.Add(rounds*perTransaction*time.Second + 17500*time.Millisecond).UnixMilli() // inside a batch
 	passes = []pass{
@@ -175,7 +175,7 @@ func writeTiered(t *testing.T, bootstrap string) (passes []pass, last int64) {
 }
 
 // readDuring runs the readers and compares what they read. When all have read a third of a pass, it
-// calls disturb, and holds them until that calls proceed.
+// calls disturb, and blocks them until disturb calls proceed.
 func readDuring(t *testing.T, c *cluster, last int64, passes []pass, readers map[string]tieredReader,
 	disturb func(proceed func()),
 ) {
@@ -293,7 +293,7 @@ func readWithLibrdkafka(ctx context.Context, bootstrap string, last int64, passe
 		}))
 		defer c.Close()
 		from := []kafka.TopicPartition{{Topic: new(tieredTopic), Offset: kafka.Offset(p.time)}}
-		for found := p.time == 0; !found && ctx.Err() == nil; { // it gives up when the broker that it asks is killed
+		for found := p.time == 0; !found && ctx.Err() == nil; { // the lookup fails when the broker that serves it is killed
 			if at, err := c.OffsetsForTimes(from, 10_000); err == nil && at[0].Error == nil {
 				from, found = at, true
 			}

@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// When OpenSSL rejects a certificate, Go sees only a bad record, and no word about certificates.
+// When OpenSSL rejects a certificate, Go sees only a bad TLS record, and its error does not mention
+// certificates.
 func TestClientThatDistrustsTheBrokerGetsAdviceAboutCertificates(t *testing.T) {
 	t.Parallel()
 	own, addr := certstest.NewCA("ca").Issue("broker"), proc.FreeAddrs(t)[0]

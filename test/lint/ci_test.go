@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// fakeProgram stands for all that the checks call. It notes its command line, and fails if that matches
-// FAIL. Its first STARVED lives end as starved.
+// fakeProgram replaces every program that the checks call. It records its command line, and fails
+// if that matches FAIL. Its first STARVED soak runs exit as starved.
 const fakeProgram = `#!/bin/sh
 line="${0##*/} $*"
 case $line in "go env"* | "go list"*) exit ;; esac
@@ -22,7 +22,7 @@ fi
 if echo "$line" | grep -qE "${FAIL:-^$}"; then echo "--- FAIL: TestOf $line"; exit 1; fi
 `
 
-// checkRun is the outcome of a command line that has run the real scripts of .ci, or the Makefile.
+// checkRun is the result of a command line that ran the real scripts in .ci, or the Makefile.
 type checkRun struct {
 	status int
 	output string

@@ -12,16 +12,16 @@ import (
 )
 
 var (
-	// openCommand matches a text that ends within a command: one in backquotes, or one of kctl up to
-	// the next punctuation.
+	// openCommand matches text that ends inside a command: one in backquotes, or a kctl command up
+	// to the next punctuation.
 	openCommand = regexp.MustCompile("(`(kctl|kafka-[a-z-]+|chmod|chown|sudo|rm|mv|cp|curl|docker) [^`]*" +
 		"|(^|[ (\n])kctl [a-z%]([^`;:,()\n]|[:,][^ `])*)$")
 	formatVerb = regexp.MustCompile(`%[-+# 0-9.]*(?:\[(\d+)\])?([a-zA-Z%])`)
 )
 
-// Tenants choose names, and administrators paste the commands that Karst prints. So each text that
-// is put into a command comes from humanize.ShellQuote, or is the name of a humanize.Command.
-// quotingExceptions has the exceptions.
+// Tenants choose names, and administrators paste the commands that Karst prints. Every value that
+// is interpolated into a command must therefore come from humanize.ShellQuote, or be the name of a
+// humanize.Command. quotingExceptions lists the exceptions.
 func TestNamesInPrintedCommandsAreQuoted(t *testing.T) {
 	for _, s := range sources(t) {
 		if covers("test/...", s.pkg) {
@@ -50,7 +50,8 @@ func isQuoted(e ast.Expr) bool {
 	return ok && slices.Contains(quotingFuncs, types.ExprString(call.Fun))
 }
 
-// interpolatedInCommands returns the texts that a sum or a call with a format puts into a command.
+// interpolatedInCommands returns the values that a string concatenation or a formatting call
+// inserts into a command.
 func interpolatedInCommands(n ast.Node) (values []ast.Expr) {
 	if sum, ok := n.(*ast.BinaryExpr); ok && sum.Op == token.ADD {
 		if _, literal := sum.Y.(*ast.BasicLit); !literal && endsInCommand(concatenatedText(sum.X)) {
@@ -79,23 +80,23 @@ func interpolatedInCommands(n ast.Node) (values []ast.Expr) {
 	return values
 }
 
-// concatenatedText joins the literals of a sum of texts, with an x for every other term.
+// concatenatedText joins the literals of a string concatenation, with an x for every other operand.
 func concatenatedText(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.BinaryExpr:
 		return concatenatedText(e.X) + concatenatedText(e.Y)
 	case *ast.BasicLit:
-		text, _ := strconv.Unquote(e.Value) // a number has none
+		text, _ := strconv.Unquote(e.Value) // empty for a number literal
 		return text
 	}
 	return "x"
 }
 
-// quotingFuncs are the functions whose results a shell can take as they are.
+// quotingFuncs are the functions whose results are safe to pass to a shell.
 var quotingFuncs = []string{"humanize.ShellWord", "humanize.Command", "humanize.IDs", "onlyTopic", "directoryOf", "exactACLName"}
 
-// quotingExceptions has, for each file, what is no name: words of the program itself, and lists whose names
-// are quoted already.
+// quotingExceptions lists, by file, the values that need no quoting: the program's own words, and
+// lists of names that are already quoted.
 var quotingExceptions = map[string][]string{
 	"cmd/kctl/internal/admin/login_classes.go":   {`strings.Join(classes, " or ")`},
 	"cmd/kctl/internal/admin/tls.go":             {"used"},

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// A reader takes the statement before a condition for a part of the test. An effect that hides
-// there is easily missed, and is lost when somebody deletes the branch.
+// A reader takes the init statement of an if or a switch for part of the condition. An unrelated
+// side effect there is easy to miss, and is lost when somebody deletes the branch.
 func TestConditionInitStatementsSetOnlyTestedVariables(t *testing.T) {
 	for _, s := range slices.DeleteFunc(allSources(t), source.isGenerated) {
 		for n := range ast.Preorder(s.file) {
@@ -21,7 +21,8 @@ func TestConditionInitStatementsSetOnlyTestedVariables(t *testing.T) {
 	}
 }
 
-// partsOfCondition returns the first statement of an if or a switch, and the expressions it tests.
+// partsOfCondition returns the init statement of an if or a switch, and the expressions that it
+// tests.
 func partsOfCondition(n ast.Node) (first ast.Stmt, tests []ast.Expr) {
 	switch s := n.(type) {
 	case *ast.IfStmt:
@@ -38,7 +39,8 @@ func partsOfCondition(n ast.Node) (first ast.Stmt, tests []ast.Expr) {
 	return nil, nil
 }
 
-// setsWhatIsTested allows further results of one call, and further variables for the branches.
+// setsWhatIsTested reports whether an init statement sets a tested variable. It may also set other
+// results of the same call, and other variables for the branches.
 func setsWhatIsTested(first ast.Stmt, tests []ast.Expr) bool {
 	tested := map[string]bool{}
 	for _, test := range tests {

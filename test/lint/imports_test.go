@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// importsPage returns the words of the code blocks in imports.md: the root's folders, the
-// lowest first, and the pure packages.
+// importsPage returns the words of the code blocks in imports.md: the folders, from the lowest
+// layer up, and the pure packages.
 func importsPage(t *testing.T) (folders, pure []string) {
 	t.Helper()
 	page, err := os.ReadFile("imports.md")
@@ -39,8 +39,8 @@ func (s source) imports() (own, foreign []string) {
 	return own, foreign
 }
 
-// The compiler refuses only cycles of packages. Two folders can still import each other through
-// different packages, and then neither can be read without the other.
+// The compiler rejects only import cycles between packages. Two folders can still import each other
+// through different packages, and then neither can be understood without the other.
 func TestImportsFollowTheLayering(t *testing.T) {
 	order, _ := importsPage(t)
 	rank := func(pkg string) int {

@@ -12,7 +12,8 @@ import (
 	"testing"
 )
 
-// Each line of limits.tsv has the first cell of a row, and the constants that its second cell quotes.
+// Each line of limits.tsv has the first cell of a row in the manual's table of limits, and the
+// constants that the row's second cell quotes.
 func TestDocumentedLimitsMatchConstants(t *testing.T) {
 	read := func(path string) string {
 		text, err := os.ReadFile(path)

@@ -1,5 +1,6 @@
-// Package lint tests the rules that the compiler does not check: imports, pure packages, sizes of
-// files and lines, conditions, and names in comments and documents.
+// Package lint tests the project rules that the compiler does not check, such as the layering of
+// imports, pure packages, the quoting of names in printed commands, and the names and terms in
+// comments and documents.
 package lint
 
 import (

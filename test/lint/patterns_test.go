@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// A pattern that is compiled at the start slows every command. A wrong one that is compiled at
-// first use would end a broker.
+// A regular expression that is compiled at startup slows down every command. An invalid one that is
+// compiled on first use would crash a broker.
 func TestPackageLevelRegexpsAreLazyAndValid(t *testing.T) {
 	for _, s := range sources(t) {
 		for _, d := range s.file.Decls {

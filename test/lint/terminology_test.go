@@ -12,8 +12,8 @@ import (
 	"unicode"
 )
 
-// The code has short words for some things. Texts for users have the words of Kafka's operators.
-// Patterns in this file meet texts in lower case.
+// preferredTerms maps jargon that must not appear in user-facing text to the term that Kafka
+// operators use. The patterns in this file are matched against lowercase text.
 var preferredTerms = map[string]string{
 	`points?`:             "backup",
 	`store`:               "object store",
@@ -25,7 +25,7 @@ var preferredTerms = map[string]string{
 	`the (backup's )?cut`: "the backup's end offsets",
 }
 
-// allowedPhrases are patterns in which one of those words may stand, by reason.
+// allowedPhrases are the patterns in which one of those words is allowed, grouped by reason.
 var allowedPhrases = map[string][]string{
 	"names of commands, flags, settings, files, columns and keys": {
 		`kctl store`, `--\w+`, `\w+([-._/]\w+)+`, `the column point`, `"\$point"`, `point, started, ended`,
@@ -38,7 +38,7 @@ var allowedPhrases = map[string][]string{
 	"the adjective":                             {`the right (one|topic|object store|karst\.store\.key)`, `(is|was|--input) right`},
 }
 
-// Files other than Go's whose every line users read.
+// textFiles are the non-Go files that consist entirely of user-facing text.
 var textFiles = []string{"internal/config/options.tsv", "cmd/kctl/internal/metricscmd/rules.yaml"}
 
 func TestUserFacingTextUsesKafkaTerminology(t *testing.T) {
@@ -80,7 +80,7 @@ var allowedPatterns = func() (all []*regexp.Regexp) {
 	return all
 }()
 
-// isAllowed reports whether the word that ends at text[end] stands in an allowed phrase.
+// isAllowed reports whether the word that ends at text[end] is part of an allowed phrase.
 func isAllowed(text string, end int) bool {
 	for _, phrase := range allowedPatterns {
 		for _, found := range phrase.FindAllStringIndex(text, -1) {

@@ -27,7 +27,7 @@ func TestLinesStayNarrow(t *testing.T) {
 	}
 }
 
-// breakableLines leaves out directives, and raw strings, which a break would change.
+// breakableLines omits directives and raw strings, which a line break would change.
 func (s source) breakableLines() map[int]string {
 	lines := map[int]string{}
 	for i, line := range strings.Split(s.text, "\n") {

@@ -37,7 +37,7 @@ func (b *build) path(name string) string {
 	return filepath.Join(b.dir, strings.ReplaceAll(name, "/", "_"))
 }
 
-// compile does the compiler's part of building the tests of the mutants.
+// compile compiles the tests of the mutants without linking them, which fills the build cache.
 func compile(mutants []mutant) error {
 	for _, group := range compatibleGroups(mutants) {
 		b, err := newBuild(group)
@@ -70,8 +70,8 @@ func buildKctl(mutants []mutant, path string) error {
 
 var failure = regexp.MustCompile(`(?m)^ *--- FAIL: (\S+)|^(panic): `)
 
-// catch returns the name of a test that passes without the mutant and fails with it. passes has the
-// tests that have passed with every mutant switched off.
+// catch returns the name of a test that passes without the mutant and fails with it. passes caches
+// the tests that have passed with every mutant switched off.
 func (b *build) catch(c mutantCheck, passes map[testSelector]bool) (string, error) {
 	t := c.testSelector
 	binary := b.path(t.pkg + ".test")
@@ -108,7 +108,7 @@ func startsProcesses(pkg string) bool {
 	return pkg == "./test/e2e/process" || pkg == "./test/chaos/crash"
 }
 
-// scenarioPackage exist only with the flags of `make stories`.
+// scenarioPackage builds only with the flags of `make scenarios`.
 const scenarioPackage = "./test/scenario"
 
 // link builds a package with the given go command, unless its binary exists.
@@ -127,8 +127,8 @@ func (b *build) link(binary, pkg string, command ...string) error {
 func (b *build) run(binary string, t testSelector, mutant string) ([]byte, error) {
 	cmd := exec.Command(binary, "-test.failfast", "-test.run", t.pattern)
 	cmd.Dir = t.pkg
-	// A property test must not save a failure that was wanted: the next run would replay it. Nor
-	// need it shrink one.
+	// A property test must not save an expected failure, because the next run would replay it. It
+	// does not need to shrink the failure either.
 	cmd.Env = append(os.Environ(), switchVariable+"="+mutant, "RAPID_NOFAILFILE=true", "RAPID_SHRINKTIME=0s")
 	if startsProcesses(t.pkg) {
 		cmd.Env = append(cmd.Env, "KCTL="+b.path("kctl"))

@@ -1,5 +1,5 @@
-// Command mutants breaks one rule at a time on purpose and demands that a test notices. Run it from
-// the root of the tree. README.md describes the patches.
+// Command mutants runs the mutation tests. It injects one bug at a time, and requires a test to
+// fail. Run it from the root of the repository. README.md describes the patches.
 package main
 
 import (
@@ -58,7 +58,8 @@ func loadAll(root string, names []string) ([]mutant, error) {
 	return mutants, errors.Join(errs...)
 }
 
-// runMutants runs the tests of each mutant, and fails unless each line of tests catches its mutant.
+// runMutants runs the tests of each mutant. It fails unless each `test` line of a patch catches its
+// mutant.
 func runMutants(mutants []mutant) error {
 	var caught, failed atomic.Int32
 	for _, group := range compatibleGroups(mutants) {
@@ -89,7 +90,7 @@ func runMutants(mutants []mutant) error {
 	return nil
 }
 
-// mutantCheck is one line of tests of one mutant.
+// mutantCheck is one `test` line of one mutant's patch.
 type mutantCheck struct {
 	mutant string
 	testSelector

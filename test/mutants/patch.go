@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// switchCall is how a patch asks whether its mutant is the one that runs.
+// switchCall is the call with which a patch checks whether its mutant is enabled.
 const switchCall = "mutated()"
 
 // mutant is one file of the patches directory. README.md has the format.

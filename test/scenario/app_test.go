@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/test/internal/check"
 )
 
-// deliveryTimeout allows for a member that holds its partitions until its session of 45 s has ended.
+// deliveryTimeout allows for a member that holds its partitions until its 45 s session has expired.
 const deliveryTimeout = time.Minute
 
 // app is an application that reads a topic, with any number of instances.
@@ -23,7 +23,7 @@ type app struct {
 	check.Reader
 	scenario        *scenario
 	options         []kgo.Opt
-	allowRedelivery bool          // it may be given a record again, or out of order
+	allowRedelivery bool          // it may receive a record again, or out of order
 	processingTime  time.Duration // for the records of one poll
 
 	instances []instance // the oldest first
@@ -35,7 +35,7 @@ type instance struct {
 	stopPolling func()
 }
 
-// newApp returns an application without instances, which is owed all records of a topic.
+// newApp returns an application without instances. It must receive all records of the topic.
 func (s *scenario) newApp(name, topic string, options ...kgo.Opt) *app {
 	a := &app{
 		Name: name, Process: s.load.NewProcess(), Topic: topic, MaxDelay: deliveryTimeout,
@@ -82,7 +82,7 @@ func partitionOf(r *kgo.Record) check.Partition {
 	return check.Partition{Topic: r.Topic, Index: r.Partition}
 }
 
-// catchUp waits until the application has got all that it is owed.
+// catchUp waits until the application has received all the records that it should.
 func (a *app) catchUp() {
 	a.scenario.T.Helper()
 	testkit.Poll(a.scenario.T, 10*time.Second, deliveryTimeout, func() error {

@@ -26,7 +26,7 @@ func address(b *testcluster.Broker, port string) string {
 	return net.JoinHostPort(host, port)
 }
 
-// addSecureListeners adds a listener for users, who have no rights, and one with a certificate.
+// addSecureListeners adds a SASL listener, whose users have no permissions, and a TLS listener.
 func (d *workday) addSecureListeners(b *testcluster.Broker) {
 	testcluster.Set(
 		fmt.Sprintf("listeners=PLAINTEXT://%s,SASL_PLAINTEXT://%s,SSL://%s",
@@ -60,7 +60,8 @@ func (d *workday) routineRejections() {
 	d.allow("a mistyped topic", 2, 4, ofTopic("ordres"))
 }
 
-// wrongPasswords and rejectedProducers each have an outage beside a finding that is open already.
+// wrongPasswords and rejectedProducers each cause an outage while a similar finding is already
+// open.
 func (d *workday) wrongPasswords() {
 	ping := func(ctx context.Context, cl *kgo.Client) { _ = cl.Ping(ctx) }
 	d.run(1, 16, tickInterval, ping, d.saslOptions("forgotten", "old")...)
@@ -115,7 +116,8 @@ func (d *workday) certificate(lifetime time.Duration) string {
 	}).KeyStore(d.ca)
 }
 
-// certificates renews one certificate after two thirds of its life, and lets the next one expire.
+// certificates rotates one certificate after two thirds of its lifetime, and lets the next one
+// expire.
 func (d *workday) certificates() {
 	for at, lifetime := range map[minute]time.Duration{0: 18 * time.Minute, 12: 18 * time.Minute, 34: 30 * day} {
 		d.at(at, func() { certstest.Swap(d.T, d.keyStore, d.certificate(lifetime)) })

@@ -9,11 +9,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// The clients of the workday go on after errors, which the incidents cause. Only the chat is judged.
+// The clients of the workday ignore errors, which the incidents cause. Only the webhook's messages
+// are checked.
 
 const (
 	tickInterval = 5 * time.Second // between two records of a partition, and between two commits
-	// All failing groups are mended at one time, and most topics fall silent later to spare the CPU.
+	// All failing groups are fixed at the same time. Traffic on most topics stops later, to save
+	// CPU time.
 	groupsFixedAt, quietFrom minute = 26, 33
 )
 
@@ -106,7 +108,7 @@ func (d *workday) failingGroups() {
 	}
 	fails("stops-for-good", 4.25)
 
-	static := kgo.InstanceID("a") // such a member does not leave, like one that is killed
+	static := kgo.InstanceID("a") // a static member does not leave the group, like a killed one
 	for group, opts := range map[string][]kgo.Opt{"killed": {static}, "killed-too": {static, kgo.ServerSideBalancer()}} {
 		d.run(0, 4, time.Second, pollAndCommit, memberOptions(group, "clicks", opts...)...)
 		fails(group, 4)

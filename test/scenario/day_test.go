@@ -16,7 +16,8 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// minute is a time of the workday, which has all that a day may bring side by side, and no leaps.
+// minute is a time of the workday. The incidents of that day overlap, and the wall clock is never
+// shifted.
 type minute float64
 
 const endOfDay minute = 70
@@ -34,7 +35,8 @@ type step struct {
 	do func()
 }
 
-// With default delays, each incident gets one beginning and one true end, and ordinary work gets none.
+// With the default delays, the alert for each incident fires once, and resolves once after the fix.
+// Routine work causes no alert.
 func TestDayOfIncidentsSendsExpectedAlerts(t *testing.T) {
 	testcluster.RunInBubble(t, func(t *testing.T) {
 		d := &workday{ca: certstest.NewCA("ca")}
@@ -64,7 +66,7 @@ func (d *workday) time(m minute) time.Time {
 // at plans a step of the operator.
 func (d *workday) at(m minute, do func()) { d.steps = append(d.steps, step{d.time(m), do}) }
 
-// run has a client repeat some work between two times, with a pause after each round.
+// run makes a client repeat some work between two times, with the given interval after each round.
 func (d *workday) run(from, to minute, interval time.Duration, work func(context.Context, *kgo.Client), opts ...kgo.Opt) {
 	d.load.Go(func(ctx context.Context) {
 		ctx, cancel := context.WithDeadline(ctx, d.time(to))
@@ -78,19 +80,20 @@ func (d *workday) run(from, to minute, interval time.Duration, work func(context
 	})
 }
 
-// expect notes an incident that must be told within five minutes.
+// expect adds an incident that must be reported within five minutes.
 func (d *workday) expect(name string, from, to minute, matches func(alertstate.Finding) bool) *incident {
 	in := &incident{name: name, matches: matches, from: d.time(from), to: d.time(to), firesWithin: 5 * time.Minute}
 	d.incidents = append(d.incidents, in)
 	return in
 }
 
-// allow notes what may be told once.
+// allow adds an incident that may be reported once.
 func (d *workday) allow(name string, from, to minute, matches func(alertstate.Finding) bool) {
 	d.expect(name, from, to, matches).firesWithin = 0
 }
 
-// planBrokerEvents begins with a rolling restart, which gives the stalled groups new coordinators.
+// planBrokerEvents plans the restarts and failures of brokers. It begins with a rolling restart,
+// which gives the stalled groups new coordinators.
 func (d *workday) planBrokerEvents() {
 	for i, b := range d.Brokers {
 		d.at(20+minute(i), func() { b.Restart(); d.AwaitInSync() })

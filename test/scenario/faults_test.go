@@ -26,7 +26,8 @@ type brokerFault struct {
 	inject func(*scenario, *testcluster.Broker) (undo func())
 }
 
-// brokerFaults are the faults after which three brokers with default settings must have lost nothing.
+// brokerFaults are the faults that three brokers with default settings must survive without data
+// loss.
 var brokerFaults = []brokerFault{
 	{"is stopped", func(_ *scenario, b *testcluster.Broker) func() { b.Stop(); return b.Restart }},
 	{"is killed", func(s *scenario, b *testcluster.Broker) func() { s.Kill(b); return b.Restart }},
@@ -53,7 +54,7 @@ var brokerFaults = []brokerFault{
 	}},
 }
 
-// Five accidents, one after the other, cost no record, and stop no client for long.
+// Five consecutive faults lose no record, and stall no client for long.
 func TestFaultsLoseNoRecord(t *testing.T) {
 	eachSeed(t, *faults, func(t *testing.T, rng *rand.Rand) {
 		s := startScenario(t, 3, testcluster.Set("offsets.topic.num.partitions=3")) // 50 would be most of a restart's work
@@ -112,7 +113,7 @@ func TestRetentionRunsWithoutAQuorum(t *testing.T) {
 	}
 }
 
-// reassignTo leaves a topic's partition 0 with one replica.
+// reassignTo reassigns partition 0 of a topic to a single broker.
 func (s *scenario) reassignTo(topic string, broker int32) {
 	moved, err := s.Admin.AlterPartitionAssignments(s.Ctx(), kadm.AlterPartitionAssignmentsReq{topic: {0: {broker}}})
 	s.Must(err)
@@ -120,7 +121,8 @@ func (s *scenario) reassignTo(topic string, broker int32) {
 	s.AwaitPartitions(func(p partition) bool { return len(p.Replicas) == 1 })
 }
 
-// With the default delays, the webhook gets an outage of the controller, and its end.
+// With the default delays, the webhook is notified when the controller fails, and again when it is
+// back.
 func TestDeadBrokerIsReportedToTheWebhook(t *testing.T) {
 	testcluster.RunInBubble(t, func(t *testing.T) {
 		s := startScenario(t, 3)

@@ -199,7 +199,7 @@ func (s *handoverScenario) lagLastBroker() (affected int) {
 			affected++
 		}
 	}
-	s.Brokers[3].DelayTo(2*replication.HandoverWait, s.Brokers[1:]...) // the controller still hears it
+	s.Brokers[3].DelayTo(2*replication.HandoverWait, s.Brokers[1:]...) // the controller still receives its heartbeats
 	time.Sleep(50 * time.Millisecond)
 	return affected
 }

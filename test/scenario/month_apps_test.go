@@ -18,10 +18,10 @@ import (
 
 // Each method in this file starts an application of the month, and plans what it does.
 
-// joinTime is enough for a new member to get its partitions and their offsets.
+// joinTime is long enough for a new member to get its partitions and their offsets.
 const joinTime = 12 * time.Second
 
-// group draws the protocol of a consumer group.
+// group returns an application whose consumer group uses a randomly chosen protocol.
 func (m *month) group(name, topic string, options ...kgo.Opt) *app {
 	options = append(options, kgo.ConsumerGroup(name))
 	if m.rng.IntN(2) == 0 {
@@ -31,7 +31,7 @@ func (m *month) group(name, topic string, options ...kgo.Opt) *app {
 	return m.newApp(name, topic, options...)
 }
 
-// orders gets partitions, which its producer uses before the consumers know them.
+// orders is a topic that gains partitions, which its producer uses before the consumers know them.
 func (m *month) orders() {
 	m.retentionModel.create("orders", 2, deleting)
 	m.write("orders")
@@ -39,11 +39,11 @@ func (m *month) orders() {
 	m.every(8*day, 14*day, func() {
 		m.addPartition("orders")
 		m.write("orders")
-		time.Sleep(metadataAge + joinTime) // with leaps, the consumers would take ten hours to notice
+		time.Sleep(metadataAge + joinTime) // with the clock jumps, the consumers would take ten hours to notice
 	})
 }
 
-// service has two instances that commit by themselves. Each deployment replaces the older one.
+// service has two instances with auto-commit. Each deployment replaces the older one.
 func (m *month) service() {
 	a := m.group("service", "orders")
 	a.allowRedelivery = true
@@ -65,7 +65,7 @@ func (m *month) sink() {
 	m.every(2*day, 5*day, func() {
 		defer committed()
 		m.logf("the sink commits")
-		testkit.Poll(m.T, time.Second, joinTime, a.commit) // a rebalance refuses a commit
+		testkit.Poll(m.T, time.Second, joinTime, a.commit) // a commit fails during a rebalance
 	})
 	m.every(6*day, 12*day, func() {
 		defer committed()
@@ -96,7 +96,7 @@ func (m *month) report() {
 	m.atEnd = append(m.atEnd, func() { run(latest) })
 }
 
-// abandonedGroup commits once. Its offset lasts for a week, whatever restarts lie between.
+// abandonedGroup commits once. Its offset is retained for a week, regardless of broker restarts.
 func (m *month) abandonedGroup() {
 	var offsets kadm.Offsets
 	offsets.AddOffset("orders", 0, 1, -1)
@@ -115,8 +115,8 @@ func (m *month) abandonedGroup() {
 	m.once(at+9*day, at+9*day, want(false))
 }
 
-// dormantGroup commits for some days and is then away for weeks. It keeps its offset, whatever
-// restarts lie between, and raises no alert.
+// dormantGroup commits for some days, and is then inactive for weeks. It keeps its offset
+// regardless of broker restarts, and raises no alert.
 func (m *month) dormantGroup() {
 	m.retentionModel.create("audits", 1, deleting)
 	var offsets kadm.Offsets
@@ -133,8 +133,8 @@ func (m *month) dormantGroup() {
 	})
 }
 
-// invoices is quiet for longer than offsets and producers are kept. Its reader has nothing to commit
-// meanwhile, and is down when the next records come.
+// invoices is a topic that stays idle for longer than offsets and producers are retained. Its
+// consumer has nothing to commit meanwhile, and is down when the next records arrive.
 func (m *month) invoices() {
 	m.retentionModel.create("invoices", 1, deleting)
 	a := m.group("mailer", "invoices", kgo.DisableAutoCommit())
@@ -150,7 +150,8 @@ func (m *month) invoices() {
 	m.every(9*day, 14*day, func() { bill(latest) })
 }
 
-// prices has a display with a fixed group that never commits. Each of its starts is judged alone.
+// prices is a topic whose consumer, a display, has a fixed group id and never commits. Each run of
+// the display is checked separately.
 func (m *month) prices() {
 	m.retentionModel.create("prices", 1, deleting)
 	m.newApp("the archive of prices", "prices").start()
@@ -175,7 +176,7 @@ func (m *month) prices() {
 	})
 }
 
-// payments has transactions. None is open during a leap, which would make it time out.
+// payments has transactions. None is open during a clock jump, which would make it time out.
 func (m *month) payments() {
 	m.retentionModel.create("payments", 2, deleting)
 	m.newApp("the auditor", "payments").start()
@@ -221,7 +222,7 @@ func (m *month) backfills() {
 	m.every(5*day, 10*day, func() { m.burst("history", old) })
 }
 
-// snapshots fill a new compacted topic with changes, all of which its reader needs.
+// snapshots fill a new compacted topic with changes, all of which its consumer must receive.
 func (m *month) snapshots() {
 	m.every(8*day, 14*day, func() {
 		topic := fmt.Sprint("changes-", m.Wall().YearDay())

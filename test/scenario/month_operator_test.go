@@ -17,7 +17,7 @@ import (
 
 type partition = kmsg.MetadataResponseTopicPartition
 
-// addPartition also restarts the producer, so that it knows the new partition at once.
+// addPartition also restarts the producer, so that it knows the new partition immediately.
 func (m *month) addPartition(topic string) {
 	m.logf("%s gets a partition", topic)
 	added, err := m.Admin.CreatePartitions(m.Ctx(), 1, topic)
@@ -46,14 +46,15 @@ func (m *month) trims() {
 	})
 }
 
-// nearlyFullDisk makes a disk of 20 GiB, which other files fill almost up to the first warning.
+// nearlyFullDisk gives a broker a disk of 20 GiB, which other files fill almost up to the first
+// warning threshold.
 func nearlyFullDisk(b *testcluster.Broker) {
 	const percent = 20 << 30 / 100
 	b.Disk.SetExternalUsage(83 * percent)
 	b.Disk.SetCapacity(17 * percent)
 }
 
-// planBrokerEvents are restarted in turn, and one of them is replaced.
+// planBrokerEvents plans rolling restarts, and the replacement of one broker's disk.
 func (m *month) planBrokerEvents() {
 	m.every(9*day, 14*day, func() {
 		for _, i := range m.rng.Perm(len(m.Brokers)) {
@@ -75,8 +76,8 @@ func (m *month) planBrokerEvents() {
 	})
 }
 
-// takeDown stops a broker and starts it again. Meanwhile the clients work, and its followers show
-// what they hold.
+// takeDown stops a broker and starts it again. Meanwhile the clients keep working, and the records
+// of its former followers are checked.
 func (m *month) takeDown(b *testcluster.Broker, maintain func()) {
 	m.underLoad(b.Stop)
 	m.retentionModel.checkAll()

@@ -15,13 +15,14 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// By default a segment is rolled after a week. The rounds of retention and compaction come on top.
+// By default, a segment is rolled after a week. The slack also covers the check intervals of
+// retention and compaction.
 var (
 	deleting  = check.Retention{Period: week, Slack: week + 2*day}
 	compacted = check.Retention{Period: day, Slack: week + 2*day, Compacted: true}
 )
 
-// retentionModel knows what the month's topics must hold. It is a hook of all producers.
+// retentionModel tracks which records the month's topics must hold. It is a hook of all producers.
 type retentionModel struct {
 	scenario *scenario
 	// mu is for the hooks. The month changes topics and reads the records only while nobody produces.
@@ -48,7 +49,7 @@ func (s *retentionModel) grow(topic string, more int32, rule check.Retention) {
 
 func (s *retentionModel) partitions(topic string) int32 { return int32(len(s.topics[topic])) }
 
-// OnProduceRecordBuffered adds the leaps so far to a timestamp.
+// OnProduceRecordBuffered shifts a timestamp to the brokers' wall clock.
 func (s *retentionModel) OnProduceRecordBuffered(r *kgo.Record) {
 	r.Timestamp = r.Timestamp.Add(time.Until(s.scenario.Wall()))
 }
@@ -61,8 +62,8 @@ func (s *retentionModel) OnProduceRecordUnbuffered(r *kgo.Record, err error) {
 	}
 }
 
-// checkAll reads all topics from their starts, and judges what is there. It reads until nothing more
-// comes, because the last records of a log may expire meanwhile.
+// checkAll reads all topics from the beginning, and checks which records are present. It reads
+// until no more records arrive, because the last records of a log may expire meanwhile.
 func (s *retentionModel) checkAll() {
 	cl := s.scenario.load.Client(kgo.ConsumeTopics(slices.Collect(maps.Keys(s.topics))...), kgo.FetchMaxWait(time.Second/2))
 	defer cl.Close()

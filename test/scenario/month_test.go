@@ -17,13 +17,14 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// A month with every heartbeat would take hours to compute. So it passes in steps: the applications
-// and the operator do what is due, the wall clocks leap, and the cluster runs for a moment. Timers do
-// not leap, so the intervals of what must happen each day are shorter than by default.
+// Simulating every heartbeat of a month would take hours, so the month passes in steps. In each
+// step, the applications and the operator do what is due, the wall clocks jump ahead, and the
+// cluster runs for a moment. The jumps do not affect timers, so the tasks that must run each day
+// have shorter intervals than by default.
 const (
 	day  = 24 * time.Hour
 	week = 7 * day
-	// A leap of more than an hour would be taken for a wrong clock.
+	// Brokers would treat a jump of more than an hour as a wrong clock.
 	stepsPerDay = 25
 	// The brokers compare their clocks once in this time.
 	stepTime = 2 * time.Second
@@ -40,11 +41,12 @@ type month struct {
 	atEnd          []func()
 	retentionModel *retentionModel
 	producer       *workload.Producer
-	direct         *kgo.Client // for records that no application is owed
+	direct         *kgo.Client // for records that no application has to receive
 }
 
-// In a month without any accident, every reader that keeps up gets every record, nothing deleted
-// returns, what has expired goes, no client is refused for long, and the chat stays quiet.
+// In a month without faults, every consumer that keeps up receives every record, no deleted record
+// reappears, expired records are deleted, no client gets errors for long, and the webhook receives
+// no false alert.
 func TestMonthOfNormalOperationLosesNoRecord(t *testing.T) {
 	eachSeed(t, *months, func(t *testing.T, rng *rand.Rand) {
 		m := &month{scenario: startScenario(t, 3, shortCleanupIntervals, nearlyFullDisk), rng: rng}
@@ -85,7 +87,7 @@ func (m *month) run(actions []func()) {
 	}
 }
 
-// steps draws a time, as a number of steps.
+// steps returns a random duration, as a number of steps.
 func (m *month) steps(least, most time.Duration) int {
 	return max(1, int((least+time.Duration(m.rng.Int64N(int64(most-least)+1)))/(day/stepsPerDay)))
 }
@@ -96,22 +98,23 @@ func (m *month) once(from, to time.Duration, do func()) {
 	m.schedule[at] = append(m.schedule[at], do)
 }
 
-// every plans an action again and again, each time after a pause between least and most.
+// every plans an action repeatedly, with a random interval between least and most.
 func (m *month) every(least, most time.Duration, do func()) {
 	for at := m.steps(least, most); at < len(m.schedule); at += m.steps(least, most) {
 		m.schedule[at] = append(m.schedule[at], do)
 	}
 }
 
-// trackCommitGaps returns a function to call after each commit of a group that commits rarely. A pause that is
-// twice as long as any before may be told, since nobody can tell it from the group's death.
+// trackCommitGaps returns a function to call after each commit of a group that commits rarely. A
+// gap that is twice as long as any before may cause an alert, because it is indistinguishable from
+// a group that has died.
 func (m *month) trackCommitGaps(group string) (committed func()) {
 	var longest time.Duration
 	var from, fromWall time.Time
 	committed = func() {
 		gap := m.Wall().Sub(cmp.Or(fromWall, m.Wall()))
 		if gap > 2*longest {
-			noticed := m.Wall().Add(day) // a later finding is about the next pause
+			noticed := m.Wall().Add(day) // a later finding is about the next gap
 			matches := func(f alertstate.Finding) bool { return f.Group == group && f.Since.Before(noticed) }
 			m.incidents = append(m.incidents,
 				&incident{name: "a long pause of " + group, matches: matches, from: from, to: time.Now()})
@@ -140,7 +143,8 @@ func (m *month) tryWrite(topics ...string) error {
 	return m.producer.Write(m.T.Context(), records...)
 }
 
-// history has all that any application has read in place of the final logs, most of which are gone.
+// history uses the records that any application has read as the final logs, because retention has
+// deleted most of the real ones.
 func (m *month) history() check.History {
 	h := m.load.History()
 	h.Final = workload.Logs{}

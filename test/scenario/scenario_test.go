@@ -33,10 +33,10 @@ type scenario struct {
 	testcluster.Cluster
 	load      *workload.Load
 	apps      []*app
-	incidents []*incident // of which the webhook may be told
+	incidents []*incident // those that may be reported to the webhook
 
 	mu       sync.Mutex
-	received []webhookMessage // to the webhook
+	received []webhookMessage // by the webhook
 }
 
 func eachSeed(t *testing.T, n uint64, runSeed func(*testing.T, *rand.Rand)) {
@@ -86,13 +86,13 @@ func (s *scenario) messages() []webhookMessage {
 	return s.received
 }
 
-// logf notes a step with the date, and with the time that anomalies name.
+// logf logs a step with the date, and with the history's time, which anomalies refer to.
 func (s *scenario) logf(format string, args ...any) {
 	_, _ = fmt.Fprintf(s.T.Output(), "%s %10s  %s\n", s.Wall().UTC().Format("Jan 02 15:04"),
 		s.load.Now().Round(time.Millisecond), fmt.Sprintf(format, args...))
 }
 
-// create leaves the number of replicas, and with it min.insync.replicas, to the brokers.
+// create creates a topic with the brokers' default replication factor and min.insync.replicas.
 func (s *scenario) create(topic string, partitions int32, pairs ...string) {
 	s.T.Helper()
 	configs := map[string]*string{}
@@ -104,7 +104,7 @@ func (s *scenario) create(topic string, partitions int32, pairs ...string) {
 	s.AwaitImage()
 }
 
-// deliveries judges what the applications were given so far.
+// deliveries checks what the applications have received so far.
 func (s *scenario) deliveries() []check.Anomaly {
 	var readers []check.Reader
 	for _, a := range s.apps {
@@ -114,7 +114,7 @@ func (s *scenario) deliveries() []check.Anomaly {
 }
 
 // finish gives the applications time for the last records, and stops them. No write may have taken
-// longer than patience.
+// longer than maxStall.
 func (s *scenario) finish(maxStall time.Duration) {
 	s.T.Helper()
 	s.load.Stop()

@@ -29,8 +29,8 @@ var fullDisk = brokerFault{"has a full disk", func(_ *scenario, b *testcluster.B
 	return func() { nearlyFullDisk(b) }
 }}
 
-// A compacted, transactional topic is deleted and restored three times, with one accident after each
-// deletion and another one during each restore.
+// A compacted, transactional topic is deleted and restored three times, with one fault after each
+// deletion and another during each restore.
 func TestUndeleteSurvivesFaults(t *testing.T) {
 	eachSeed(t, max(1, *faults/4), func(t *testing.T, rng *rand.Rand) {
 		s := startScenario(t, 3, testcluster.Set("offsets.topic.num.partitions=3", "log.cleaner.backoff.ms=500"))
@@ -91,8 +91,8 @@ func (s *scenario) writeTransactions(rng *rand.Rand, want map[string]string) (la
 	return last
 }
 
-// undelete does what an operator does who repeats `kctl topic undelete` until the topic is back. If
-// wait is false, it only starts the restore.
+// undelete acts like an operator who repeats `kctl topic undelete` until the topic is back. If wait
+// is false, it only starts the restore.
 func (s *scenario) undelete(wait bool) error {
 	c := &archiveops.Client{Kafka: s.Client, Admin: s.Admin, Timeout: 10 * time.Second, Now: time.Now, Warn: s.logf}
 	ctx := s.Ctx()

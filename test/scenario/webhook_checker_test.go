@@ -10,17 +10,18 @@ import (
 	"github.com/karstlog/karst/internal/ops/health"
 )
 
-// resolvesWithin is the time from a cure to the message about it, unless an incident allows more.
+// resolvesWithin is the longest time from a fix to the message that resolves the alert, unless an
+// incident allows more.
 const resolvesWithin = 5 * time.Minute
 
-// incident is a trouble that gets one beginning and one end. A second beginning may say that it has
-// become critical.
+// incident is a problem whose alert must fire once and resolve once. A second message may report
+// that it has become critical.
 type incident struct {
 	name             string
 	matches          func(alertstate.Finding) bool
-	from, to         time.Time     // of the trouble, on the clock that does not leap
-	firesWithin      time.Duration // from its beginning to the message; 0: it need not be told
-	extraResolveTime time.Duration // how much later than others it may end
+	from, to         time.Time     // of the problem, on the clock that is not shifted
+	firesWithin      time.Duration // from its beginning to the message; 0: the alert is optional
+	extraResolveTime time.Duration // in addition to resolvesWithin
 
 	began, ended string // ids of messages
 	severity     health.Severity
@@ -42,7 +43,8 @@ func withID(ids ...string) func(alertstate.Finding) bool {
 
 func (in *incident) deadline() time.Time { return in.to.Add(resolvesWithin + in.extraResolveTime) }
 
-// accept reports whether a finding of a message is one that the incident still calls for.
+// accept reports whether the incident still expects this finding of a message, and records the
+// message if so.
 func (in *incident) accept(p webhookMessage, f alertstate.Finding) bool {
 	switch {
 	case !in.matches(f) || p.at.Before(in.from) || p.at.After(in.deadline()):
@@ -61,7 +63,7 @@ func (in *incident) accept(p webhookMessage, f alertstate.Finding) bool {
 	return true
 }
 
-// checkWebhook demands that the webhook has got the incidents, and nothing else.
+// checkWebhook requires that the webhook has received the incidents, and nothing else.
 func (s *scenario) checkWebhook() {
 	s.T.Helper()
 	for _, p := range s.messages() {

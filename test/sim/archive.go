@@ -13,8 +13,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// archiver is the shell that keeps a replica in line with its archive: what package replica has
-// for that in the product.
+// archiver keeps a replica consistent with its archive. In the product, package replica does this.
 type archiver struct{ *replica }
 
 // archiveState is what a replica's process knows of its archive.
@@ -49,7 +48,8 @@ func (p part) policy(w *World) archive.UploadPolicy {
 	return policy
 }
 
-// applyPointer gives the log what the node's image says, before the replica takes its role.
+// applyPointer applies the archive pointer in the node's image to the log, before the replica
+// assumes its role.
 func (r archiver) applyPointer() {
 	p := metadata.ArchivesOf(r.n.image).Pointer(r.part.topic, r.part.index)
 	if p == r.pointer {
@@ -73,7 +73,7 @@ func (r archiver) archived() replication.ArchivedRange {
 	return replication.ArchivedRange{Start: p.Start, End: p.End, LastEpoch: p.LastEpoch, Tiered: r.log.Config().Archive.Tiered}
 }
 
-// applyLocalRetention applies local retention. Only committed records may go, and only if the archive has them.
+// applyLocalRetention may delete only committed records, and only if the archive has them.
 func (r archiver) applyLocalRetention() {
 	w, before := r.n.w, r.log.LocalStart()
 	if err := r.log.ApplyRetention(r.n.wall()); err != nil && !isDiskUnwritable(err) {
@@ -100,7 +100,7 @@ func (r archiver) fromStore(read func(*archive.Catalog) error, then func(*archiv
 	})
 }
 
-// restartFollower makes one attempt to go on at the archive's end. The next tick fetches.
+// restartFollower makes one attempt to restart the log at the archive's end. The next tick fetches.
 func (r archiver) restartFollower(start int64) {
 	r.fromStore(func(*archive.Catalog) error { return nil }, func(c *archive.Catalog, err error) {
 		if err == nil {
@@ -120,7 +120,7 @@ func (r archiver) restartAfter(c *archive.Catalog, start int64) error {
 	return r.reloadAfterChange(err)
 }
 
-// reloadAfterChange learns what a log holds after a change with that error.
+// reloadAfterChange rereads a log after a change that returned err.
 func (r archiver) reloadAfterChange(err error) error {
 	r.checked = 0
 	if err != nil && !isDiskUnwritable(err) {

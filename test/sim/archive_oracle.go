@@ -17,21 +17,23 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// The invariants of a world with a store:
+// The invariants of a world with an object store:
 //
-//  1. A committed pointer leads to exactly the committed records, each once. No fault excuses their
-//     loss from then on: see truth.archived.
-//  2. A replica deletes only what the archive has, and its start moves only if that was asked for.
-//  3. No name has two contents. The cluster and every point in the store have all their objects,
-//     but see store.lateBackups.
-//  4. A complete point has all records of the transactions that its image commits, and no others.
-//  5. In the end everything is archived. After one more commit, two sweeps leave no garbage.
+//  1. A committed pointer leads to exactly the committed records, each once. From then on, no fault
+//     may lose them: see partitionOracle.archived.
+//  2. A replica deletes only records that the archive has, and its log start advances only on
+//     request.
+//  3. No object name has two contents. The cluster and every backup in the store have all their
+//     objects, except for store.lateBackups.
+//  4. A complete backup has all records of the transactions that its image commits, and no others.
+//  5. In the end, everything is archived. After one more commit, two garbage collections leave no
+//     unreferenced object.
 
 func (s *store) partOf(id metadata.PartitionID) part {
 	return s.w.parts[slices.IndexFunc(s.w.parts, func(p part) bool { return p.id() == id })]
 }
 
-// noteCommand follows the commits of pointers, and unclean elections.
+// noteCommand tracks the commits of pointers, and unclean elections.
 func (s *store) noteCommand(before, after *metadata.Image, d metadata.Delta, c metadata.Command) {
 	for _, id := range d.Archives {
 		s.checkCommit(before, after, id)
@@ -64,7 +66,8 @@ func (s *store) checkCommit(before, after *metadata.Image, id metadata.Partition
 	}
 }
 
-// compare holds a catalog against the committed records. It reads the pieces that known lacks.
+// compare checks a catalog against the committed records. It reads only the data objects that are
+// not in known.
 func (s *store) compare(p part, c, known *archive.Catalog) error {
 	t, compacted := s.w.oracleOf(p), s.w.topicOf(p).Compact
 	switch {
@@ -100,7 +103,7 @@ func (s *store) compare(p part, c, known *archive.Catalog) error {
 	return nil
 }
 
-// checkStarts follows retention, which has found the local start at before.
+// checkStarts checks a replica after retention has run. before is its previous local start offset.
 func (s *store) checkStarts(r *replica, before int64) {
 	t, local := s.w.oracleOf(r.part), r.log.LocalStart()
 	if r.log.Start() > t.deleted || local > max(t.archived, t.deleted) && s.w.exists(r.part) {
@@ -129,7 +132,7 @@ func (s *store) checkPut(k archive.Key, object []byte) {
 	}
 }
 
-// objectsOf lists what a pointer leads to.
+// objectsOf lists the objects that a pointer references.
 func (s *store) objectsOf(id metadata.PartitionID, pointer metadata.ArchivePointer) []archive.Key {
 	keys := []archive.Key{{Kind: archive.KindCatalog, Partition: id, Name: pointer.Catalog}}
 	for _, p := range s.catalogs[keys[0]].DataObjects {
@@ -147,7 +150,7 @@ func (s *store) missing(id metadata.PartitionID, pointer metadata.ArchivePointer
 	return nil
 }
 
-// roots are the cluster as it is, with a zero name, and the points in the store.
+// roots returns the current cluster, as a backup with a zero name, and the backups in the store.
 func (s *store) roots() []*archive.Backup {
 	roots := []*archive.Backup{{Image: s.w.newestImage()}}
 	return append(roots, slices.SortedFunc(maps.Values(s.backupsByName), func(a, b *archive.Backup) int {
@@ -187,7 +190,7 @@ func (s *store) abortedIn(id metadata.PartitionID, c *archive.Catalog, from, end
 	return all, nil
 }
 
-// archivedPart returns what a replica's readers get from the store for [from, end).
+// archivedPart returns what a replica's consumers get from the store for [from, end).
 func (s *store) archivedPart(r *replica, from, end int64) ([]byte, []files.AbortedTxn, error) {
 	c, err := s.catalog(r.part.id(), r.pointer.Catalog)
 	if err != nil {
@@ -199,14 +202,14 @@ func (s *store) archivedPart(r *replica, from, end int64) ([]byte, []files.Abort
 	return batches, aborted, errors.Join(err, abortedErr)
 }
 
-// checkConsistent restores a point, and reads it at read_committed.
+// checkConsistent restores a backup, and reads it with read_committed.
 func (s *store) checkConsistent(backup *archive.Backup) {
 	s.Backups++
-	s.w.newestImage() // notes the decisions
+	s.w.newestImage() // updates the transaction outcomes
 	for _, backupRange := range backup.Ranges {
 		p := s.partOf(backupRange.PartitionID)
 		if s.w.oracleOf(p).undecided || backupRange.Start < backupRange.End && s.missing(p.id(), backupRange.Pointer) != nil {
-			continue // the second is for checkObjectsExist
+			continue // checkObjectsExist reports missing objects
 		}
 		want, keyed, committed := keyValueView{}, s.w.topicOf(p).Compact, s.w.oracleOf(p).recs
 		for i := backupRange.Start; i < int64(len(committed)); i++ {
@@ -247,8 +250,9 @@ func (s *store) restore(backup *archive.Backup, backupRange archive.BackupRange,
 	return keyValueViewOf(batches, aborted, backupRange.Start, keyed)
 }
 
-// awaitConvergence demands that everything is archived, and then that two sweeps leave no garbage.
-// A late change of leader can begin another upload, and then all that is repeated.
+// awaitConvergence requires that everything is archived, and that two garbage collections then
+// leave no unreferenced object. A late leader change can start another upload, and the procedure is
+// then repeated.
 func (s *store) awaitConvergence() {
 	for range 3 {
 		before := leaderEpochs(s.w.newestImage())
@@ -277,8 +281,8 @@ func (s *store) archiveAndCollect() {
 			return w.exists(p) && max(t.archived, t.current.log.Start()) < t.current.log.End()
 		})
 	})
-	w.run(w.now + backupUploadTimeout + backupWindow) // a point may be under way, and retention may ask for a last catalog
-	// Uploads that were given up stay until their partition's next commit.
+	w.run(w.now + backupUploadTimeout + backupWindow) // a backup may be in progress, and retention may need a last catalog
+	// The objects of abandoned uploads stay until their partition's next commit.
 	renew := metadata.CommitArchives{Generation: 1}
 	for t := range w.newestImage().Topics() {
 		for i, m := range t.Partitions {
@@ -289,9 +293,9 @@ func (s *store) archiveAndCollect() {
 		}
 	}
 	w.proposeCommand(renew)
-	w.run(w.now + w.o.Store.BackupRetention + 2*time.Second) // all points expire, by any clock
+	w.run(w.now + w.o.Store.BackupRetention + 2*time.Second) // all backups expire, by any clock
 	for _, p := range s.roots() {
-		if s.verify(p) != nil { // it came late, and an operator deletes it
+		if s.verify(p) != nil { // it arrived late, and an operator deletes it
 			s.remove(w.nodes[0], []archive.Key{{Kind: archive.KindBackup, Name: p.Name}}, func(error) {})
 		}
 	}

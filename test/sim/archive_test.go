@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// archiveOptions makes short worlds with a store in which a few faults happen often. The seed chooses
-// between tiering, backup and both.
+// archiveOptions returns short worlds with an object store, in which a few faults happen often. The
+// seed chooses between tiering, backup and both.
 func archiveOptions(seed uint64, faults ...Fault) Options {
 	o := RandomOptions(seed).WithStore().WithOnlyFaults(faults...)
 	o.FaultPeriod, o.FaultEvery, o.Producers, o.ProduceInterval = 3*time.Second, 300*time.Millisecond, 1, 25*time.Millisecond
@@ -14,7 +14,7 @@ func archiveOptions(seed uint64, faults ...Fault) Options {
 	return o
 }
 
-// requireOccurred keeps a scenario from passing because it no longer gets to its subject.
+// requireOccurred fails a scenario that no longer reaches the events that it is meant to test.
 func requireOccurred(t *testing.T, counts map[string]int64) {
 	t.Helper()
 	t.Log(counts)
@@ -25,8 +25,8 @@ func requireOccurred(t *testing.T, counts map[string]int64) {
 	}
 }
 
-// TestLeaderRestoresArchivedRecordsBeforeServing: a leader that lacks archived records gets them before it serves, and what its
-// predecessor was still uploading is refused.
+// A leader that is missing archived records restores them before it serves clients, and the uploads
+// that its predecessor still had in progress are rejected.
 func TestLeaderRestoresArchivedRecordsBeforeServing(t *testing.T) {
 	sum := scenario(t, 72, func(seed uint64) Options {
 		o := archiveOptions(seed, UncleanElection, UncleanElection, StoreSlow)
@@ -37,8 +37,8 @@ func TestLeaderRestoresArchivedRecordsBeforeServing(t *testing.T) {
 	requireOccurred(t, map[string]int64{"a repaired leader": sum.Repairs, "a refused commit": sum.Fenced})
 }
 
-// TestArchivedRecordsSurviveDiskLoss: an only replica that returns empty loses nothing that was archived, and
-// followers restart at the archive's end, with its producers.
+// A sole replica that returns with an empty disk loses no archived record, and followers restart at
+// the archive's end, with its producer state.
 func TestArchivedRecordsSurviveDiskLoss(t *testing.T) {
 	sum := scenario(t, 12, func(seed uint64) Options {
 		o := archiveOptions(seed, WipeDisk, WipeDisk, LongOutage, PowerLoss, StoreOutage)
@@ -50,8 +50,8 @@ func TestArchivedRecordsSurviveDiskLoss(t *testing.T) {
 	requireOccurred(t, map[string]int64{"a repaired leader": sum.Repairs, "a restarted follower": sum.Restarts})
 }
 
-// TestLogStartMayPassTheArchiveEnd: records are deleted while uploads are under way, and the next leader
-// has not heard of that.
+// Records are deleted while uploads are in progress, and the next leader does not know of the
+// deletion.
 func TestLogStartMayPassTheArchiveEnd(t *testing.T) {
 	scenario(t, 16, func(seed uint64) Options {
 		o := archiveOptions(seed, Trim, LaggingSuccessor, LaggingSuccessor, StoreSlow)
@@ -63,7 +63,7 @@ func TestLogStartMayPassTheArchiveEnd(t *testing.T) {
 	})
 }
 
-// TestBackupsHoldWholeTransactions: also with compaction, new leaders and lost markers.
+// Backups hold whole transactions even with compaction, leader changes and lost markers.
 func TestBackupsHoldWholeTransactions(t *testing.T) {
 	sum := scenario(t, 24, func(seed uint64) Options {
 		o := archiveOptions(seed, KillLeader, PowerLossAll, RaftElection)
@@ -81,13 +81,13 @@ func TestBackupsHoldWholeTransactions(t *testing.T) {
 	requireOccurred(t, map[string]int64{"a complete point": sum.Backups})
 }
 
-// TestGCKeepsReferencedObjects: uploads, merges, retention and deleted topics leave garbage, while
-// requests land late and controllers change.
+// Uploads, merges, retention and deleted topics leave garbage, while store requests take effect
+// late and controllers change.
 func TestGCKeepsReferencedObjects(t *testing.T) {
 	sum := scenario(t, 12, func(seed uint64) Options {
 		o := archiveOptions(seed, StoreSlow, StoreFlaky, RaftElection, KillRaftLeader, RecreateTopic, Trim)
 		o.FaultEvery = 600 * time.Millisecond
-		if seed%4 == 0 { // many small pieces in one segment
+		if seed%4 == 0 { // many small data objects in one segment
 			o.SegmentBytes, o.Store.DataObjectBytes, o.Store.RetentionBytes, o.Store.LocalBytes = 1<<16, 1<<16, -1, -1
 			o.Faults, o.FaultPeriod = []Fault{RaftElection}, 5*time.Second
 		}

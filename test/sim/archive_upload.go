@@ -15,19 +15,19 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// upload is one step of a partition's archive, from a pointer to the commit of the next: what a job
-// of internal/archive/tier/upload is in the product. Like that, it goes on when its leader is deposed.
+// upload advances a partition's archive from one pointer to the commit of the next, like a job of
+// internal/archive/tier/upload in the product. Like that job, it continues when its leader is deposed.
 type upload struct {
 	r         *replica
 	log       commitlog.UploadSource
 	im        *metadata.Image // has the pointer, and names the new objects
 	epoch     metadata.LeaderEpoch
-	backupEnd int64 // where a backup wants the archive to end, or noBackupEnd
+	backupEnd int64 // where a backup needs the archive to end, or noBackupEnd
 	done      func(error)
 
 	archive.LeaderState
 	plan        archive.UploadPlan
-	epochs      []files.EpochStart // as of the plan: a start that rises later takes some along
+	epochs      []files.EpochStart // as of the plan, because a later rise of the log start removes some
 	previous    *archive.Catalog
 	producers   *producer.State // nil: the log replays them
 	dataObjects []archive.DataObject
@@ -63,7 +63,7 @@ func (r archiver) startUpload(backupEnd int64, done func(error)) {
 	}
 }
 
-// then goes on after a step that has succeeded, if the log is still open.
+// then returns a callback that runs next if a step has succeeded and the log is still open.
 func (u *upload) then(next func()) func(error) {
 	return func(err error) {
 		if u.r.n.replicas[u.r.part] != u.r {
@@ -88,7 +88,8 @@ func (u *upload) end(err error) {
 	default:
 		r.n.w.logf("%s: upload %+v: %v", r, u.plan, err)
 		r.failingSince = cmp.Or(r.failingSince, r.n.w.now)
-		// A leader that has not heard of its successor may find its catalog collected.
+		// A leader that does not know of its successor may find that its catalog was garbage
+		// collected.
 		newest := metadata.ArchivesOf(r.n.w.newestImage()).Pointer(r.part.topic, r.part.index)
 		if err != errStore && u.backupEnd == noBackupEnd && u.leads() && newest.Catalog == u.Pointer.Catalog &&
 			r.log.Start() <= u.Start {
@@ -176,7 +177,7 @@ func (u *upload) writeDataObjects(at int64) {
 		u.writeCatalog(at)
 		return
 	}
-	if at >= u.plan.Due { // only full pieces
+	if at >= u.plan.Due { // only full data objects
 		if spans, err := u.spans(at, u.plan.End); err != nil || len(spans) == 0 || spans[0].Bytes < u.DataObjectBytes {
 			u.writeCatalog(at)
 			return
@@ -249,7 +250,8 @@ func (u *upload) setProducers(c *archive.Catalog) (err error) {
 	return nil
 }
 
-// merge uploads at most one run of small pieces again, and puts the result into c.
+// merge uploads at most one run of small data objects again as a single object, and puts the result
+// into c.
 func (u *upload) merge(c *archive.Catalog, then func()) {
 	segments, _ := u.spans(max(u.log.LocalStart(), u.log.Compactor().CompactedUpTo()), c.End) // a merge is never needed
 	if first, ok := c.FindMergeable(segments, u.DataObjectBytes); ok {

@@ -10,8 +10,9 @@ import (
 	"github.com/karstlog/karst/internal/archive"
 )
 
-// backupDriver is the controller's shell around cuts and sweeps: what internal/archive/backup is in the product.
-// It holds no transaction back, so a cut stands on archive.NoTxnEndedBetween alone.
+// backupDriver takes backups and collects garbage on the controller, like internal/archive/backup in the
+// product. It delays no transaction, so the consistency of a backup depends on archive.NoTxnEndedBetween
+// alone.
 type backupDriver struct {
 	*activeController
 	writing, collecting bool
@@ -23,7 +24,7 @@ const (
 	gcInterval          = 500 * time.Millisecond
 )
 
-// every starts a step from time to time, until the world does that itself.
+// every runs a step periodically, until the world begins to shut down.
 func (b *backupDriver) every(d time.Duration, step func()) {
 	b.n.schedule(b.n.w.between(d/2, d*3/2), func() {
 		if b.n.controller == b.activeController && !b.n.w.stopping {
@@ -33,7 +34,7 @@ func (b *backupDriver) every(d time.Duration, step func()) {
 	})
 }
 
-// nowMillis is wrong by up to a second, which is about the life of a point.
+// nowMillis is wrong by up to a second, which is about the lifetime of a backup.
 func (b *backupDriver) nowMillis() int64 { return b.n.mono().Add(b.n.skew / 3600).UnixMilli() }
 
 // barrier passes a current image to then, or nil if this broker is not the controller.
@@ -47,8 +48,8 @@ func (b *backupDriver) barrier(then func(*metadata.Image)) {
 	})
 }
 
-// gather asks the leader of each partition that is backed up. It calls then once, when all have
-// answered or the time is over. Later answers are dropped.
+// gather sends a request to the leader of each partition that is backed up. It calls then once,
+// when all have responded or the limit has passed. Later responses are dropped.
 func (b *backupDriver) gather(im *metadata.Image, limit time.Duration,
 	ask func(leader *node, p part, reply func(archive.UploadReport)), then func(map[part]archive.UploadReport),
 ) {
@@ -77,7 +78,7 @@ func (b *backupDriver) gather(im *metadata.Image, limit time.Duration,
 	count(1)
 }
 
-// takeBackup takes a point. It tries again at once if a transaction has ended in the window.
+// takeBackup starts a backup. It retries immediately if a transaction has ended during the window.
 func (b *backupDriver) takeBackup(tries int) {
 	if b.writing || !b.n.w.o.Store.Backup && b.n.w.o.DeleteRetention == 0 {
 		return
@@ -118,7 +119,8 @@ func (n *node) await(limit time.Duration, ok func() bool, then func()) {
 	}
 }
 
-// position is a leader's part in the window. Its uploads pause until it has archived the cut.
+// position returns a leader's end offset for the backup, during the window. The leader pauses its
+// uploads until it has archived that range.
 func (n txnDriver) position(p part) archive.UploadReport {
 	report := archive.UploadReport{PartitionID: p.id(), Failure: "it does not lead"}
 	r := n.leading(p.inTxn())
@@ -141,7 +143,7 @@ func (n txnDriver) position(p part) archive.UploadReport {
 	return report
 }
 
-// uploadTo makes the archive end at the cut, and reports the pointer.
+// uploadTo makes the archive end at the backup's end offset, and reports the pointer.
 func (n txnDriver) uploadTo(p part, report archive.UploadReport, reply func(archive.UploadReport)) {
 	r := n.replicas[p]
 	if report.Failure != "" || r == nil {
@@ -218,7 +220,8 @@ func (b *backupDriver) write(p *archive.Backup, done func(error)) {
 	})
 }
 
-// garbageCollector is one sweep. Each step is a request or a barrier, and any failure ends it.
+// garbageCollector runs one garbage collection. Each step is a store request or a barrier, and any
+// failure ends the collection.
 type garbageCollector struct {
 	*backupDriver
 	s      *store
@@ -275,7 +278,7 @@ func (x *garbageCollector) scan(next func([]archive.BackupHeader)) {
 	}, x.then(func() { next(heads) }))
 }
 
-// writeInterim waits for a point that is being written.
+// writeInterim first waits for a backup that is being written.
 func (x *garbageCollector) writeInterim() {
 	if x.writing {
 		x.n.schedule(10*time.Millisecond, x.writeInterim)

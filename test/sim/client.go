@@ -44,7 +44,7 @@ func (c *client) conn(n *node) *conn {
 	return x
 }
 
-// leaderOf is the broker that leads as far as the client knows; nil when it knows of none.
+// leaderOf returns the cached leader of a partition, or nil if the client has none.
 func (c *client) leaderOf(p part) (*node, metadata.LeaderEpoch) {
 	l, ok := c.leaders[p]
 	if !ok {
@@ -53,10 +53,11 @@ func (c *client) leaderOf(p part) (*node, metadata.LeaderEpoch) {
 	return c.w.nodeByID(l.leader), l.epoch
 }
 
-// refresh asks any broker who leads. An answer older than what is known is dropped (KIP-320).
+// refresh requests a partition's leader from a random broker. A response with an older leader epoch
+// than the cached one is ignored (KIP-320).
 func (c *client) refresh(p part, then func()) {
 	c.requestMetadata(c.w.nodes[c.w.rng.IntN(len(c.w.nodes))], p, then)
-	for _, n := range c.w.nodes[:len(c.w.o.Racks)] { // where stalls are judged, luck must not add to them
+	for _, n := range c.w.nodes[:len(c.w.o.Racks)] { // where stalls are checked, an unlucky choice must not lengthen them
 		c.requestMetadata(n, p, func() {})
 	}
 }
@@ -90,7 +91,8 @@ func (c *client) requestMetadata(n *node, p part, then func()) {
 	})
 }
 
-// request runs do on a broker, with a way to answer; failed is called instead of an answer that does not come in time.
+// request runs do on a broker, and passes it a function to respond with. If the response does not
+// arrive in time, it calls failed instead.
 func (c *client) request(n *node, timeout time.Duration, do func(reply func(func())), failed func()) {
 	x, over := c.conn(n), false
 	c.w.net.send(x, func() {
@@ -140,7 +142,7 @@ func (c *client) record(writes []check.Write, o check.Outcome, offset int64) {
 	}
 }
 
-// producerClient writes to its partitions until it is told to stop.
+// producerClient writes to its partitions until it is stopped.
 type producerClient struct {
 	*client
 	acks       int8
@@ -158,7 +160,7 @@ type stream struct {
 	id      int64 // of the producer; -1 without idempotence
 	next    int32 // sequence
 	queue   []*pendingBatch
-	waiting bool // for metadata or a pause
+	waiting bool // for metadata or a backoff
 	attempt uint64
 }
 
@@ -202,7 +204,8 @@ func (p *producerClient) add(x part) {
 	p.streams = append(p.streams, s)
 }
 
-// newProducerID gives the stream a new producer id, the only way to continue after a sequence gap.
+// newProducerID gives the stream a new producer id, which is the only way to continue after a
+// sequence gap.
 func (s *stream) newProducerID() {
 	if s.p.idempotent {
 		s.p.w.producerIDs++
@@ -229,7 +232,7 @@ func (s *stream) add(n int) {
 	s.queue = append(s.queue, x)
 }
 
-// pump sends what may be sent.
+// pump sends the queued batches, up to the in-flight limit.
 func (s *stream) pump() {
 	if s.waiting || len(s.queue) == 0 {
 		return
@@ -257,7 +260,7 @@ func (s *stream) pump() {
 	}
 }
 
-// backOff waits a little, and asks who leads.
+// backOff waits briefly before the next attempt, and optionally refreshes the leader.
 func (s *stream) backOff(refresh bool) {
 	if s.waiting {
 		return
@@ -288,7 +291,7 @@ func (s *stream) send(n *node, x *pendingBatch) {
 			s.handleResponse(x, offset, err)
 		}
 	}
-	if s.p.acks == 0 { // nobody answers; it was sent
+	if s.p.acks == 0 { // there is no response, so sending counts as success
 		s.p.w.net.send(s.p.conn(n), func() { n.deliver(func() { n.produce(s.part, bytes, 0, func(int64, error) {}) }) })
 		s.complete(x, check.OK, -1)
 		return
@@ -317,7 +320,8 @@ func (s *stream) build(x *pendingBatch) batch.Batch {
 	return build(o, x.writes, s.p.w.topicOf(s.part).Compact)
 }
 
-// handleResponse handles a response like a real client: it retries retriable errors for a while, with the same sequence.
+// handleResponse acts like a real client: it retries retriable errors for a while, with the same
+// sequence.
 func (s *stream) handleResponse(x *pendingBatch, offset int64, err error) {
 	var gap *producer.OutOfOrderSequenceError
 	first := len(s.queue) > 0 && s.queue[0] == x
@@ -326,7 +330,7 @@ func (s *stream) handleResponse(x *pendingBatch, offset int64, err error) {
 		s.p.w.acked(s.part, x.writes, offset, s.p.acks)
 		s.complete(x, check.OK, offset)
 		s.pump()
-	case errors.As(err, &gap) && !first: // one before it failed and is sent again
+	case errors.As(err, &gap) && !first: // an earlier batch failed and is being retried
 		s.backOff(false)
 	case errors.As(err, &gap), s.p.w.now-x.created > 15*time.Second, !s.p.idempotent && x.tries > 5:
 		s.abandonQueue()

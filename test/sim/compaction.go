@@ -20,7 +20,7 @@ const compactEvery = 250 * time.Millisecond
 
 var errInterrupted = errors.New("the pass was interrupted")
 
-// runCleaner is the cleaner.
+// runCleaner periodically compacts the node's logs.
 func (n *node) runCleaner() {
 	for _, r := range n.sortedReplicas() {
 		if r.log.Config().Compact && !n.cannotWrite() && n.w.now >= n.cleansFrom && n.w.chance(0.7) {
@@ -59,7 +59,8 @@ func (r *replica) compact() {
 	}
 }
 
-// keepFrom tells the compactor which tombstones and markers the followers are about to copy.
+// keepFrom returns the offset from which the compactor must keep tombstones and markers, because
+// followers are about to fetch them.
 func (r *replica) keepFrom() int64 {
 	if r.leader == nil {
 		return math.MaxInt64
@@ -68,7 +69,8 @@ func (r *replica) keepFrom() int64 {
 	return r.leader.RetainTombstonesFrom(below)
 }
 
-// rebuild carries out Follower.CheckRebuild. The old log is dropped at once, so no check can rely on it.
+// rebuild executes the result of Follower.CheckRebuild. The old log is dropped immediately, so no check
+// can rely on it.
 func (r *replica) rebuild() {
 	f := r.follower
 	if a := f.CheckRebuild(r.state(), r.n.mono()); a.Kind == replication.Rebuild {
@@ -96,7 +98,7 @@ func (r *replica) rebuildLog() {
 	}
 }
 
-// resign takes a follower that lacks records out of the ISR and the ELR.
+// resign removes a follower that is missing records from the ISR and the ELR.
 func (r *replica) resign() {
 	n := r.n
 	if c, ok := n.view().Resign(n.id, controller.TopicPartition{Topic: r.part.name, Partition: r.part.index}); ok {
@@ -105,8 +107,8 @@ func (r *replica) resign() {
 	}
 }
 
-// longOutage ends a broker for many times delete.retention.ms. It may return to a slow network, and
-// then copies for as long as several passes and other faults take.
+// longOutage stops a broker for many times delete.retention.ms. The broker may return to a slow
+// network, and its catch-up then overlaps several compaction passes and other faults.
 func (w injector) longOutage(n *node) {
 	if !n.up {
 		return

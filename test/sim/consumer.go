@@ -7,13 +7,14 @@ import (
 	"github.com/karstlog/karst/test/internal/check"
 )
 
-// consumer reads its partitions in order, again and again from the start once it has seen the end.
+// consumer reads its partitions in order, and sometimes starts again from the beginning once it has
+// reached the end.
 type consumer struct {
 	*client
 	readers []*reader
 }
 
-// reader is a consumer at one partition.
+// reader is a consumer's position in one partition.
 type reader struct {
 	c        *consumer
 	part     part
@@ -42,7 +43,7 @@ func (c *consumer) run() {
 	}
 }
 
-// poll asks for the next records, or for the end of what can be read.
+// poll fetches the next records and the high watermark.
 func (r *reader) poll() {
 	w := r.c.w
 	if !w.exists(r.part) {
@@ -54,7 +55,7 @@ func (r *reader) poll() {
 		r.c.refresh(r.part, func() { again(20 * time.Millisecond) })
 		return
 	}
-	if w.oracleOf(r.part).losses != r.losses { // what it saw may have been lost for good
+	if w.oracleOf(r.part).losses != r.losses { // the records that it has read may have been lost permanently
 		r.restartSession()
 	}
 	asked := w.now
@@ -78,10 +79,10 @@ func (r *reader) restartSession() {
 	r.session++
 }
 
-// fetchResult is what a broker gave a reader.
+// fetchResult is a broker's response to a reader.
 type fetchResult struct {
 	epoch   metadata.LeaderEpoch
-	from    int64 // the log start, when that lies above what was asked for
+	from    int64 // the log start, if that is above the requested offset
 	recs    []rec
 	visible int64 // -1: not reported
 	asked   time.Duration
@@ -98,7 +99,7 @@ func (r *reader) handleFetch(a fetchResult) {
 			Process: r.c.process, Bound: check.HighWatermark, Partition: r.part.checkPartition(), Offset: a.visible, Invoke: a.asked, Complete: w.now,
 		})
 	}
-	if a.from > r.position { // what lies between was deleted; not everywhere yet
+	if a.from > r.position { // the offsets in between were deleted, though not yet on all replicas
 		r.position = a.from
 		r.session++
 	}
@@ -138,7 +139,7 @@ func (n *node) consume(p part, epoch metadata.LeaderEpoch, from int64, done func
 		visible = -1
 	}
 	if from > r.log.End() {
-		if r.leader.ConfirmedSince(time.Time{}) { // at any time: the product asks for more
+		if r.leader.ConfirmedSince(time.Time{}) { // at any time; the product's check is stricter
 			n.w.checkReadable(r, from)
 		}
 		done(from, nil, visible, errOutOfRange)

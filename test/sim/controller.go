@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// activeController is the controller on the node that leads the quorum: the shell around the decisions of package controller.
+// activeController is the controller on the node that leads the quorum. It executes the decisions
+// of package controller.
 type activeController struct {
 	backups       *backupDriver // nil without a store
 	n             *node
@@ -22,17 +23,17 @@ type activeController struct {
 	fixing        bool
 	fencingStates map[metadata.BrokerID]fencingState
 
-	rebalanced time.Duration // when leaderships last returned
+	rebalanced time.Duration // when preferred leaders were last elected
 
 	// It coordinates the transactions too.
 	clock      txn.TimeoutTracker
-	completing map[*metadata.Txn]time.Duration  // when the markers of a decision are asked for again
-	following  map[*metadata.Txn]txn.AddRequest // what waits for the completion of a decision
+	completing map[*metadata.Txn]time.Duration  // when the markers of a decided transaction are requested again
+	following  map[*metadata.Txn]txn.AddRequest // the next transactions, which wait for a completion
 }
 
 const heartbeatInterval = 100 * time.Millisecond
 
-// view is what decisions are made on.
+// view returns the input for the controller's decisions.
 func (n *node) view() controller.View {
 	return controller.View{Image: n.image, Self: n.id, StaticConfig: n.static, Impaired: *n.impaired()}
 }
@@ -71,7 +72,8 @@ func (b *activeController) tick() {
 	b.repair()
 	b.recover()
 	b.maintainTxns()
-	// Worlds with racks are judged by the clock, so there the broker's interval bounds the wait.
+	// Worlds with racks check how long recovery takes, so they also elect preferred leaders at the
+	// product's interval.
 	if !b.fixing && (b.n.w.chance(0.05) || b.n.impairmentDriver != nil && b.n.w.now-b.rebalanced >= 5*time.Second) {
 		b.rebalanced = b.n.w.now
 		b.alter(b.n.view().ElectPreferredLeaders(10, b.mayLeadAgain))
@@ -79,7 +81,8 @@ func (b *activeController) tick() {
 	b.n.schedule(heartbeatInterval, b.tick)
 }
 
-// mayLeadAgain is karst.leader.return.delay.ms. Only worlds with racks run long enough for it.
+// mayLeadAgain implements karst.leader.return.delay.ms. Only worlds with racks run long enough for
+// it.
 func (b *activeController) mayLeadAgain(id metadata.BrokerID) bool {
 	fenceState, ok := b.fencingStates[id]
 	return b.n.impairmentDriver == nil || ok && !fenceState.fenced && b.n.w.now-fenceState.since >= 5*time.Second
@@ -90,7 +93,7 @@ func (b *activeController) ping(who metadata.Member) {
 	if net := b.n.w.net; m == b.n || net.closed[link{m.host, b.n.host}] && net.closed[link{b.n.host, m.host}] {
 		return
 	}
-	if (!m.up || m.incarnation != who.Incarnation) && b.n.w.net.bidirectional(b.n.host, m.host) { // its connection was reset, and another one is refused
+	if (!m.up || m.incarnation != who.Incarnation) && b.n.w.net.bidirectional(b.n.host, m.host) { // its connection was reset, and a new one gets ECONNREFUSED
 		b.n.schedule(b.n.w.between(0, 50*time.Millisecond), func() {
 			if m.incarnation != who.Incarnation || !m.up {
 				b.alive.RecordExit(who, b.n.mono())
@@ -192,8 +195,8 @@ func (b *activeController) collectLogEnds(t *metadata.Topic, index int32, from [
 	}
 }
 
-// runOperator plays an operator who does not wait: it elects a leader for a partition whose last
-// replicas came back without their records, and repairs a log that no other can replace.
+// runOperator simulates an impatient operator. It elects a leader for a partition whose last
+// replicas returned without their records, and repairs a log that no other replica can replace.
 func (w *World) runOperator() {
 	if l := w.raft.leader; l != nil && l.controller != nil && !l.controller.fixing {
 		for _, p := range w.parts {
@@ -207,7 +210,7 @@ func (w *World) runOperator() {
 
 func (b *activeController) forceElection(p part, m *metadata.Partition) {
 	w := b.n.w
-	// The operator replaces a leader only where disks fail, or a loss was excused before.
+	// The operator replaces a leader only in worlds with disk loss, or after an allowed data loss.
 	mayBeStuck := m.Leader != metadata.NoBroker && (w.diskLossOracle != nil || w.oracleOf(p).lossAllowed)
 	if !m.Unverified && !mayBeStuck {
 		return
@@ -231,7 +234,7 @@ func (b *activeController) forceElection(p part, m *metadata.Partition) {
 	}
 }
 
-// reassign moves a partition to other brokers, or gives up a move that is in progress.
+// reassign reassigns a partition to other brokers, or cancels a reassignment that is in progress.
 func (w injector) reassign() {
 	l, p := w.raft.leader, w.parts[w.rng.IntN(len(w.parts))]
 	if l == nil || l.controller == nil || l.controller.fixing {
@@ -258,7 +261,7 @@ func (w injector) reassign() {
 	}
 }
 
-// shutDownCleanly is a clean stop: leaderships are handed over, the logs closed, and the end is announced.
+// shutDownCleanly transfers the node's leaderships, closes its logs, and announces the shutdown.
 func (n *node) shutDownCleanly(stopped func()) {
 	end := func() {
 		n.w.logf("broker %d stops", n.id)
@@ -296,7 +299,7 @@ func (b *activeController) decideRecovery(id uuid.UUID, index int32, ends []cont
 	}
 }
 
-// beginMembership writes down a new start and registers with it.
+// beginMembership persists a new start id, and registers the broker with it.
 func (n *node) beginMembership() {
 	k := &n.durable
 	completeness := metadata.CompletenessFull
@@ -337,7 +340,7 @@ func (n *node) register(completeness metadata.LogCompleteness) {
 	})
 }
 
-// stayRegistered registers again when the image says that this process was fenced.
+// stayRegistered registers again when the image shows that this process was fenced.
 func (n *node) stayRegistered() {
 	b, ok := n.image.Broker(n.id)
 	if !n.confirmed || !ok || b.Incarnation != n.incarnation || !b.Fenced {
@@ -347,7 +350,8 @@ func (n *node) stayRegistered() {
 	n.schedule(n.w.between(20*time.Millisecond, 300*time.Millisecond), func() { n.register(metadata.CompletenessFull) })
 }
 
-// imageChanged gives the partitions their new state, once this start of the process is the registered one.
+// imageChanged applies the new image to the replicas, once this incarnation of the broker is the
+// registered one.
 func (n *node) imageChanged() {
 	n.stayRegistered()
 	self, ok := n.image.Broker(n.id)
@@ -407,7 +411,7 @@ func (n *node) viewOf(p part, m *metadata.Partition) replication.View {
 	return v
 }
 
-// drop forgets a partition that is not this broker's any more.
+// drop deletes a replica that is no longer assigned to this broker.
 func (n *node) drop(r *replica) {
 	r.endWaits(errNotLeader)
 	r.leader, r.follower = nil, nil

@@ -11,7 +11,7 @@ import (
 // brokerDefault is the karst.durability in the configuration of one run of a broker.
 type brokerDefault struct {
 	fsync   bool
-	knownAt time.Duration // when the other brokers have its report
+	knownAt time.Duration // when the other brokers learn of it
 }
 
 // syncedTopics is a broker's state for package durability.
@@ -21,7 +21,7 @@ type syncedTopics struct {
 	ends    map[*replica]int64 // what must be synced before the topics are stored; nil once they are
 }
 
-// chooseDurability gives a broker that starts its default.
+// chooseDurability sets the default karst.durability of a starting broker.
 func (n *node) chooseDurability() {
 	d := brokerDefault{fsync: n.w.o.Fsync}
 	if n.w.o.MixedDurability {
@@ -38,7 +38,7 @@ func (n *node) usesFsync(topic string) bool {
 // trackSyncedTopics runs before the replicas act on an image, as in replica.Set.
 func (n *node) trackSyncedTopics() {
 	s := &n.synced
-	if s.tracker == nil { // the registration of this run has voided what the last one stored
+	if s.tracker == nil { // the registration of this run has invalidated what the last run stored
 		s.tracker, s.image, n.durable.synced = durability.NewTracker(n.durable.synced), metadata.Empty(), durability.Topics{}
 	}
 	next := s.tracker.Next(n.image, metadata.Diff(s.image, n.image), n.id, func(id metadata.BrokerID) bool {
@@ -100,7 +100,7 @@ func (w *World) changeDurability() {
 	w.after(w.between(time.Second, 3*time.Second), w.changeDurability)
 }
 
-// leaderAsksForSyncs stands for the flag with which a leader with fsync sends its records.
+// leaderAsksForSyncs simulates the flag that a leader with fsync sets on the records that it sends.
 func (r *replica) leaderAsksForSyncs() bool {
 	leader := r.n.w.nodeByID(r.view.Leader).replicas[r.part]
 	return leader != nil && leader.fsync

@@ -9,13 +9,13 @@ import (
 	"github.com/karstlog/karst/cluster/replication"
 )
 
-// Fault is a kind of thing that goes wrong.
+// Fault is a kind of injected failure.
 type Fault string
 
 // The faults.
 const (
 	Kill              Fault = "kill"          // kill -9, back after a while
-	KillAll           Fault = "kill-all"      // of all at once
+	KillAll           Fault = "kill-all"      // kill -9 of all brokers together
 	KillLeader        Fault = "kill-leader"   // of some partition
 	KillRaftLeader    Fault = "kill-raft"     // of the quorum's leader
 	Pause             Fault = "pause"         // SIGSTOP, SIGCONT
@@ -24,27 +24,27 @@ const (
 	IsolateRaftLeader Fault = "isolate-raft"  // the quorum's leader
 	CutOneWay         Fault = "one-way"       // one direction of one link
 	CutPair           Fault = "bridge"        // two brokers cannot reach each other
-	SplitCluster      Fault = "halves"        // brokers in two groups
+	SplitCluster      Fault = "halves"        // a network partition into two halves
 	SlowLink          Fault = "slow"          // one link
 	ConnectionResets  Fault = "lossy"         // connections break
 	PowerLoss         Fault = "power-cut"     // of one machine
 	PowerLossAll      Fault = "power-cut-all" // of all machines
 	WipeDisk          Fault = "wipe"          // one machine gets an empty disk
-	FalseFencing      Fault = "suspect"       // gossip is wrong about a broker
+	FalseFencing      Fault = "suspect"       // the controller fences a healthy broker
 	RaftElection      Fault = "resign"        // the quorum elects another leader
-	Restart           Fault = "restart"       // a clean stop and a start
-	Reassign          Fault = "reassign"      // a partition moves
+	Restart           Fault = "restart"       // a clean shutdown and a restart
+	Reassign          Fault = "reassign"      // a partition is reassigned
 	Trim              Fault = "trim"          // records are deleted up to some offset
-	RecreateTopic     Fault = "recreate"      // a topic is deleted and another one made under its name
+	RecreateTopic     Fault = "recreate"      // a topic is deleted and created again
 	ChangeMinISR      Fault = "bar"           // min.insync.replicas changes
-	LastReplicaFails  Fault = "strand"        // a leader loses all followers, and then itself; they come back first
-	CorruptReplica    Fault = "damage"        // all are killed, and one replica's files are damaged
-	FailedSync        Fault = "failed-sync"   // the page cache shows what the disk never got
+	LastReplicaFails  Fault = "strand"        // a leader loses all followers and then fails; they return first
+	CorruptReplica    Fault = "damage"        // all are killed, and one replica's files are corrupted
+	FailedSync        Fault = "failed-sync"   // the page cache has data that never reached the disk
 	UnwritableDisk    Fault = "no-writes"     // a disk is full or stalled for a while
 	DropInbound       Fault = "deaf"          // a partition's leader can send but not receive
 	LongOutage        Fault = "away"          // a broker is down for longer than delete.retention.ms
-	DelayedSync       Fault = "late-sync"     // a broker takes long for its syncs
-	StaleLeader       Fault = "usurp"         // a leader goes deaf while its ISR is at the minimum
+	DelayedSync       Fault = "late-sync"     // a broker's syncs are delayed
+	StaleLeader       Fault = "usurp"         // a leader cannot receive while its ISR is at the minimum
 	OnlyLeaderSyncs   Fault = "desert"        // see injector.onlyLeaderSyncs
 	OnlyFollowersSync Fault = "rewind"        // see injector.onlyFollowersSync
 	StaleTailReturns  Fault = "relay"         // see injector.staleTailReturns
@@ -61,17 +61,17 @@ const (
 	RepairedLog   Fault = "repaired-log"
 	SnapshotDisks Fault = "snapshot" // of all disks, for OlderDisk
 
-	WrongDefaults    Fault = "odd-defaults" // see ageing.disturb
-	ClockJump        Fault = "odd-clock"    // its clock is set while it runs
-	WrongClockAtBoot Fault = "odd-boot"     // or before its start
+	WrongDefaults    Fault = "odd-defaults" // see retentionOracle.disturb
+	ClockJump        Fault = "odd-clock"    // a broker's clock changes while it runs
+	WrongClockAtBoot Fault = "odd-boot"     // or while it is down
 
 	SourceTrim     Fault = "source-trim"     // the source deletes records
 	SourceTruncate Fault = "source-truncate" // an unclean election there
-	SourceOutage   Fault = "source-outage"   // it is not copied for longer than delete.retention.ms
+	SourceOutage   Fault = "source-outage"   // mirroring stops for longer than delete.retention.ms
 
 	StoreOutage      Fault = "store-away"  // requests fail or hang, and some take effect much later
 	StoreSlow        Fault = "store-slow"  // requests take almost their timeout
-	StoreFlaky       Fault = "store-flaky" // it is away for some requests
+	StoreFlaky       Fault = "store-flaky" // some requests fail or hang
 	UncleanElection  Fault = "unclean"     // see injector.uncleanElection
 	LaggingSuccessor Fault = "handover"    // see injector.laggingSuccessor
 
@@ -89,7 +89,7 @@ func allFaults() []Fault {
 	}
 }
 
-// injector is the part of a world that makes things go wrong.
+// injector injects the faults of a world.
 type injector struct{ *World }
 
 // nextFault injects a fault and schedules the next.
@@ -225,7 +225,7 @@ func (w injector) someLeader() *node {
 	return t.current.n
 }
 
-// stop ends a process in some way, and starts it again after a while.
+// stop ends a process with the function how, and restarts it after a while.
 func (w injector) stop(n *node, how func()) {
 	if !n.up {
 		return
@@ -234,7 +234,7 @@ func (w injector) stop(n *node, how func()) {
 	w.restartLater(n)
 }
 
-// failLastReplica leaves the leader of some partition alone for a while, and then ends it too.
+// failLastReplica crashes the followers of a random partition, and after a while its leader too.
 func (w injector) failLastReplica() {
 	p := w.parts[w.rng.IntN(len(w.parts))]
 	last := w.oracles[p].current
@@ -270,14 +270,15 @@ func (w injector) failLastReplica() {
 	})
 }
 
-// failOnISRExpansion fires when a leader proposes a larger ISR. It cuts the joining replicas off and stops the leader soon after.
+// failOnISRExpansion is called when a leader proposes an ISR change. If the ISR grows, it usually
+// isolates the joining replicas from the leader, and crashes the leader soon after.
 func (w injector) failOnISRExpansion(r *replica, p *replication.Proposal) {
 	n, runID := r.n, r.n.runID
 	if w.healed || len(p.ISR) <= len(r.view.ISR) || w.chance(0.3) {
 		return
 	}
 	if slices.ContainsFunc(r.view.Peers, func(x replication.Peer) bool { return !x.MayJoinISR && slices.Contains(p.ISR, x.Member) }) {
-		return // it will be refused
+		return // the controller will reject it
 	}
 	for _, m := range p.ISR {
 		if !slices.Contains(r.view.ISR, m.Broker) {

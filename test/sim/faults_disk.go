@@ -18,8 +18,8 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// corruptReplica kills all brokers and damages one replica of a partition whose three or more replicas are in sync. Nothing that
-// was committed is excused by it.
+// corruptReplica kills all brokers, and corrupts one replica of a partition that has three or more
+// replicas in sync. This must not lose any committed record.
 func (w injector) corruptReplica() {
 	p := w.parts[w.rng.IntN(len(w.parts))]
 	r := w.pickReplicaToCorrupt(p)
@@ -46,8 +46,9 @@ func (w injector) corruptReplica() {
 	}
 }
 
-// pickReplicaToCorrupt picks the replica to damage, mostly the leader; nil if the partition could not afford the loss of one.
-// One broker is damaged at a time: doubts about any log cost a broker its place in all partitions.
+// pickReplicaToCorrupt usually picks the leader. It returns nil if the partition could not tolerate
+// the loss of a replica. Only one broker is corrupted at a time, because a suspected loss in any
+// log removes a broker from the ISRs of all its partitions.
 func (w injector) pickReplicaToCorrupt(p part) *replica {
 	if slices.ContainsFunc(w.parts, func(q part) bool { return w.exists(q) && w.oracleOf(q).corrupted != nil }) ||
 		slices.ContainsFunc(w.nodes, (*node).suspectsLoss) {
@@ -83,7 +84,7 @@ func (n *node) segments(p part) (files []string) {
 	return files
 }
 
-// corruptLog changes one byte, truncates one file, or removes one segment or the whole folder.
+// corruptLog changes one byte, truncates one file, or removes one segment or the whole directory.
 func (n *node) corruptLog(p part) error {
 	rng, files := n.w.rng, n.segments(p)
 	name := files[len(files)-1]
@@ -111,7 +112,7 @@ func (n *node) corruptLog(p part) error {
 		_, writeErr = f.WriteAt([]byte{content[at] ^ byte(1+rng.IntN(255))}, at)
 	case "truncate":
 		writeErr = f.Truncate(at)
-	case "batches": // near the end, where no checkpoint shows it
+	case "batches": // near the end, where no checkpoint reveals it
 		writeErr = f.Truncate(wholeBatches(content[:max(at, size-1-rng.Int64N(500))]))
 	}
 	return errors.Join(err, readErr, writeErr, f.Sync(), f.Close())
@@ -125,11 +126,12 @@ func wholeBatches(p []byte) (n int64) {
 	return n
 }
 
-// recoverCorruptLog recovers a damaged log that held the bytes sound from offset start on. Damage that recovery finds costs the
-// broker its proof. Wrong bytes that recovery does not read are left to the scrubber, which finds them after the broker has
-// registered with proof. A log that is merely shorter is served.
+// recoverCorruptLog recovers a corrupt log, which held the bytes original from the offset start on.
+// If recovery finds the corruption, the broker can no longer register its logs as complete. Wrong
+// bytes that recovery does not read are left to the scrubber, which finds them after the broker has
+// registered its logs as complete. A log that is merely shorter is served.
 func (n *node) recoverCorruptLog(p part, start int64, original []byte) {
-	if _, err := n.disk.Stat(n.dirOf(p)); err != nil { // storage.Dirs has the folder on record
+	if _, err := n.disk.Stat(n.dirOf(p)); err != nil { // storage.Dirs knows that the directory should exist
 		n.durable.unservable[p], n.durable.suspectedLoss = true, true
 		return
 	}
@@ -195,7 +197,8 @@ func isDiskUnwritable(err error) bool {
 	return errors.As(err, new(*files.FullError)) || errors.As(err, new(*files.StallError))
 }
 
-// resign gives up the places of replicas that cannot be served or written, and copies damaged ones from their leaders.
+// resign removes the replicas that cannot be served or written from their ISRs, and rebuilds
+// corrupt ones from their leaders.
 func (n *node) resign() {
 	if !n.confirmed || len(n.durable.unservable) == 0 && !n.cannotWrite() {
 		return

@@ -16,16 +16,17 @@ import (
 	"github.com/karstlog/karst/storage/inspect"
 )
 
-// In these worlds any number of disks come back worse, so no replication could keep everything. One
-// rule takes the place of the other checks: a committed record that a fault has left on some disk
-// is still served, or is kept aside; and a partition that lacks one has told of a loss.
+// In these worlds, any number of disks can lose data, so no replication could keep every record.
+// One invariant replaces the other checks: a committed record that a fault has left on some disk is
+// still served or is quarantined, and a partition that is missing a committed record has reported a
+// loss.
 
-// diskLossOracle is the oracle of such a world.
+// diskLossOracle checks that invariant.
 type diskLossOracle struct {
 	committed map[int64]recordLocation // by value
-	destroyed map[int64]bool           // a fault has taken their last copy
-	// unnoticed has the partitions of a disk that went back to a moment of its last run. Only
-	// another copy can reveal that.
+	destroyed map[int64]bool           // a fault has destroyed their last copy
+	// unnoticed has the partitions of a disk that was rolled back to a moment within its broker's
+	// last run. Only another replica can reveal such a rollback.
 	unnoticed map[part]bool
 	snapshots map[*node]diskImage
 }
@@ -47,7 +48,8 @@ func (l *diskLossOracle) noteCommitted(r *replica, from, to int64) {
 	}
 }
 
-// absent lists the committed values that are neither kept aside nor in a log that counts.
+// absent lists the committed values that are neither quarantined nor in a log for which counts
+// returns true.
 func (l *diskLossOracle) absent(w *World, counts func(*node, part) bool) (values []int64) {
 	have := maps.Clone(l.destroyed)
 	for _, n := range w.nodes {
@@ -90,8 +92,8 @@ func (l *diskLossOracle) checkFinalState(w *World) {
 	}
 }
 
-// injectDiskLoss stops a broker and gives it back a worse disk. Often the other replicas stop first, so
-// that it is the last one in sync.
+// injectDiskLoss stops a broker, applies a fault to its disk, and restarts it. Often the other
+// replicas stop first, so that the broker is the last one in sync.
 func (w injector) injectDiskLoss(f Fault, n *node) {
 	if f == SnapshotDisks {
 		for _, n := range w.nodes {
@@ -146,7 +148,7 @@ func (w injector) crashOrStop(n *node) {
 func (n *node) applyDiskFault(f Fault, p part, was replication.LogState) error {
 	switch snapshot, ok := n.w.diskLossOracle.snapshots[n]; {
 	case f == EmptyDisk:
-		n.w.diskLossOracle.snapshots[n] = n.takeImage() // it was only not mounted, and may return
+		n.w.diskLossOracle.snapshots[n] = n.takeImage() // the disk was only left unmounted, and may return
 		n.disk = vfs.NewMem(n.w.rng.Uint64())
 		n.format()
 	case f == OlderDisk && ok:
@@ -192,8 +194,8 @@ func (n *node) corruptAndRepair(p part) error {
 	return errors.Join(err, endErr)
 }
 
-// repairMissing leaves what a repair makes of a missing directory: an empty log at its recorded
-// end.
+// repairMissing simulates the repair of a missing directory, which leaves an empty log at its
+// recorded end.
 func (n *node) repairMissing(p part) {
 	at := n.durable.checkpoints[p]
 	end := max(at.recovery, at.hw)

@@ -7,10 +7,11 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A plot is a fault of several steps, in an order that chance would seldom find. It picks a
-// partition with three replicas and gives them roles. The times between its steps are still drawn.
+// A scripted fault has several steps, in an order that random faults would rarely produce. It picks
+// a partition with three replicas and gives them roles. The delays between its steps are still
+// random.
 
-// replicaRoles is the brokers of a partition: its leader, and two followers.
+// replicaRoles are the brokers of a partition: its leader and two followers.
 type replicaRoles struct{ leader, first, second *node }
 
 // runScriptedFault runs a fault of several steps, if some partition has three running replicas.
@@ -46,7 +47,7 @@ func (w injector) runScriptedFault(f Fault) {
 	}
 }
 
-// runSteps runs steps with about that pause between them. It ends when all is healed.
+// runSteps runs the steps with about that delay between them. It stops when the world is healed.
 func (w injector) runSteps(delay time.Duration, steps ...func()) {
 	if len(steps) > 0 && !w.healed {
 		steps[0]()
@@ -80,7 +81,8 @@ func (n *node) delaySyncs(d time.Duration) { n.syncsFrom = n.w.now + d }
 
 func (n *node) delayCleaner() { n.cleansFrom = n.w.now + 3*time.Second }
 
-// onlyLeaderSyncs lets only the leader sync. It dies, and the followers lose power after it has left the ISR.
+// onlyLeaderSyncs delays the followers' syncs. The leader crashes, and the followers lose power
+// after it has left the ISR.
 func (w injector) onlyLeaderSyncs(c replicaRoles) {
 	c.first.delaySyncs(2 * time.Second)
 	c.second.delaySyncs(2 * time.Second)
@@ -91,8 +93,9 @@ func (w injector) onlyLeaderSyncs(c replicaRoles) {
 		startStopped(c.leader))
 }
 
-// onlyFollowersSync lets only the followers sync and compact. They die, and the leader loses power after they
-// have left the ISR. With min.insync.replicas=1 they must then truncate what they have compacted.
+// onlyFollowersSync lets only the followers sync and compact. They crash, and the leader loses
+// power after they have left the ISR. With min.insync.replicas=1, they must then truncate records
+// that they have compacted.
 func (w injector) onlyFollowersSync(c replicaRoles) {
 	c.leader.delaySyncs(2 * time.Second)
 	c.leader.delayCleaner()
@@ -103,8 +106,9 @@ func (w injector) onlyFollowersSync(c replicaRoles) {
 		startStopped(c.first, c.second))
 }
 
-// staleTailReturns takes the leader away with an uncommitted tail, while the others go on and compact. It
-// returns to a leader that has not removed anything since it started, or since it was copied.
+// staleTailReturns crashes a leader that has an uncommitted tail, while the other replicas continue
+// and compact. It returns to a new leader that has not removed any record since its own restart or
+// rebuild.
 func (w injector) staleTailReturns(c replicaRoles) {
 	cut := []link{{c.leader.host, c.first.host}, {c.leader.host, c.second.host}}
 	for _, l := range cut {
@@ -128,8 +132,9 @@ func (w injector) staleTailReturns(c replicaRoles) {
 	w.runSteps(400*time.Millisecond, slices.Concat(before, change, []func(){startStopped(c.leader), wait, startStopped(c.first)})...)
 }
 
-// uncleanElection cuts the leader off, while the others go on and archive. It dies soon, or takes a long
-// uncommitted tail. It returns, and is elected before it has fetched. The others fetch late, too.
+// uncleanElection isolates the leader, while the other replicas continue and archive. The old
+// leader either crashes soon, or accumulates a long uncommitted tail. It returns, and is elected
+// before it has fetched. The others' fetches are delayed too.
 func (w injector) uncleanElection(p part, c replicaRoles) {
 	for _, n := range w.nodes {
 		for _, l := range []link{{c.leader.host, n.host}, {n.host, c.leader.host}} {
@@ -160,8 +165,9 @@ func (w injector) uncleanElection(p part, c replicaRoles) {
 	})
 }
 
-// laggingSuccessor replaces a leader by a follower that has all records, but not the newest high watermark
-// or log start. A backup is cut before the other follower has fetched from it.
+// laggingSuccessor replaces a leader with a follower that has all records, but not the newest high
+// watermark or log start. A backup is taken before the other follower has fetched from the new
+// leader.
 func (w injector) laggingSuccessor(p part, c replicaRoles) {
 	for _, n := range []*node{c.first, c.second} {
 		n.ignoreBoundsUntil = w.now + 600*time.Millisecond
@@ -180,8 +186,9 @@ func (w injector) laggingSuccessor(p part, c replicaRoles) {
 	})
 }
 
-// powerLossAfterTxn syncs every log just before a transaction ends. It returns what to do after the
-// answer: a power cut of all, which takes little more than the markers.
+// powerLossAfterTxn sometimes syncs every log just before a transaction ends. It returns a function
+// to call after the response, which makes all brokers lose power. That loses little more than the
+// markers.
 func (w injector) powerLossAfterTxn() (onResponse func()) {
 	if w.healed || !w.chance(w.o.PowerLossAfterTxn) {
 		return func() {}

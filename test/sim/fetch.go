@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// parkedFetch waits at a leader for something new.
+// parkedFetch is a fetch that waits at a leader for new records.
 type parkedFetch struct {
 	again func()
 	over  bool
@@ -30,7 +30,7 @@ func (r *replica) wake() {
 	}
 }
 
-// park calls again when there is something new, or after a while.
+// park calls again when the replica is woken, or after fetchWait.
 func (r *replica) park(again func()) {
 	p := &parkedFetch{again: again}
 	r.parked = append(r.parked, p)
@@ -42,13 +42,13 @@ func (r *replica) park(again func()) {
 	})
 }
 
-// followerStream is a leader's side of the runs of one follower.
+// followerStream is a leader's state for streaming records to one follower.
 type followerStream struct {
 	sender replication.Sender
 	latest *followerFetch // only this one is served
 }
 
-// followerFetch is a follower's request, and the way back to it.
+// followerFetch is a follower's request, with the function that responds to it.
 type followerFetch struct {
 	replication.Fetch
 	replication.FetchRequest
@@ -64,7 +64,7 @@ func (r *replica) fetch() {
 	}
 	for f.Phase() == replication.Preparing {
 		if !r.applyToLog(f.Prepare(r.state(), &r.tail), nil) {
-			return // the disk refused; the next tick tries again
+			return // the write failed; the next tick retries
 		}
 	}
 	switch a := f.NextAction(r.state()); a.Kind {
@@ -89,7 +89,7 @@ func (r *replica) sendFetch(leader *node) {
 		Synced: r.log.SyncedEnd(), Session: replication.Contact{Sent: r.n.mono(), Received: r.n.mono()},
 		AgreedStart: r.agreedStart(),
 	}
-	// Responses take either lane, and overtake each other more freely than the product's do.
+	// Responses use either connection, and are reordered more freely than in the product.
 	q.reply = func(at replication.RunPosition, a replication.FetchResponse, p []byte) {
 		lane := toReplica
 		if len(p) > 0 && r.n.w.chance(0.25) {
@@ -115,7 +115,7 @@ func (r *replica) sendFetch(leader *node) {
 	})
 }
 
-// verifyLog compares the log with the leader's, without delay.
+// verifyLog compares the log with the leader's, without simulated network delay.
 func (r *replica) verifyLog(n *node) {
 	leader := n.replicas[r.part]
 	if !n.up || leader == nil || leader.leader == nil || leader.view.LeaderEpoch != r.view.LeaderEpoch {
@@ -132,7 +132,7 @@ func (r *replica) sample(offset int64) (replication.LogSample, error) {
 	return product.SampleLog(r.log, offset)
 }
 
-// serveFollower answers a follower's request, as the leader.
+// serveFollower handles a follower's request on the leader.
 func (n *node) serveFollower(p part, q *followerFetch) {
 	r := n.replicas[p]
 	if r == nil || r.leader == nil {
@@ -149,7 +149,6 @@ func (n *node) serveFollower(p part, q *followerFetch) {
 	r.serve(to, q, false)
 }
 
-// respondWithoutRecords answers a request without records.
 func (q *followerFetch) respondWithoutRecords(a replication.FetchResponse) {
 	q.reply(replication.RunPosition{Run: q.grant.Run, From: q.From}, a, nil)
 }
@@ -238,7 +237,7 @@ func (r *replica) handleResponse(at replication.RunPosition, a replication.Fetch
 	r.execute(r.follower.HandleResponse(a, r.state(), r.endOf), p)
 }
 
-// execute takes an action. Unless it fetches at once, the next tick does.
+// execute performs a follower's action. If it does not fetch again immediately, the next tick does.
 func (r *replica) execute(action replication.Action, p []byte) {
 	if action = r.follower.BeginAction(action); action.Kind != replication.Append {
 		r.receiver.EndRun()
@@ -275,7 +274,7 @@ func (r *replica) execute(action replication.Action, p []byte) {
 	}
 }
 
-// applyToLog is a follower's work on its log. It reports whether the log took it.
+// applyToLog applies a follower's action to its log, and reports whether that succeeded.
 func (r *replica) applyToLog(a replication.Action, p []byte) bool {
 	epoch := int32(r.view.LeaderEpoch)
 	var err error

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// impairmentDriver is the shell around package impairment on one node. It runs only in worlds with racks.
+// impairmentDriver runs package impairment on one node. It exists only in worlds with racks.
 type impairmentDriver struct {
 	n               *node
 	observer        impairment.Observer
@@ -25,7 +25,8 @@ func (n *node) startImpairmentDriver() {
 	n.schedule(n.w.between(0, time.Second), x.timeSync)
 }
 
-// impaired is the verdict as this node knows it. Without racks, it knows all disks at once.
+// impaired returns the impaired brokers as this node knows them. Without racks, every node
+// immediately knows the state of all disks.
 func (n *node) impaired() *impairment.State {
 	if n.impairmentDriver != nil {
 		return &n.impairmentDriver.impairmentState
@@ -59,7 +60,7 @@ func (x *impairmentDriver) timeSync() {
 	x.n.schedule(took, func() { x.n.schedule(x.observer.SyncFinished(took), x.timeSync) })
 }
 
-// exchange runs serve on another node, and then what it returns on this one.
+// exchange runs serve on another node, and then runs the function that serve returns on this node.
 func (x *impairmentDriver) exchange(to *node, serve func() (respond func(resent bool))) {
 	n, net := x.n, x.n.w.net
 	there, back := net.dial(n.host, to.host), net.dial(to.host, n.host)
@@ -98,8 +99,8 @@ func (x *impairmentDriver) report() impairment.Report {
 	return r
 }
 
-// heartbeat trades the report for the verdict. Either side may open the connection, but the
-// controller pings no fenced broker.
+// heartbeat sends this broker's report to the controller, and receives the controller's decision.
+// Either side may open the connection, but the controller pings no fenced broker.
 func (x *impairmentDriver) heartbeat(l *node) {
 	n, r := x.n, x.report()
 	b, ok := l.image.Broker(n.id)
@@ -122,7 +123,7 @@ func (x *impairmentDriver) heartbeat(l *node) {
 	})
 }
 
-// decide is the controller's part.
+// decide runs the detector on the controller.
 func (x *impairmentDriver) decide() {
 	n := x.n
 	c := impairment.Cluster{Self: n.id, Brokers: n.image.Brokers()}
@@ -149,7 +150,7 @@ func (x *impairmentDriver) decide() {
 	}
 }
 
-// fencingState is since when a broker has been fenced, or has not.
+// fencingState records whether a broker is fenced, and since when that has been so.
 type fencingState struct {
 	fenced bool
 	since  time.Duration
@@ -179,7 +180,8 @@ func (b *activeController) changeVoter() {
 	}
 }
 
-// injectPartialFault injects one of the faults that leave a broker running, for long enough to be found.
+// injectPartialFault injects one of the faults that leave a broker running, for long enough to be
+// detected.
 func (w injector) injectPartialFault(f Fault, n *node) {
 	for _, m := range w.nodes {
 		switch {

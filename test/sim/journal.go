@@ -31,7 +31,8 @@ func (r *replica) syncByJournal() bool {
 
 func (n *node) leaveJournal(p part) error { return n.journal.Release(path.Base(n.dirOf(p))) }
 
-// retireJournal now and then begins to retire files, and syncs some more of its logs.
+// retireJournal occasionally begins to retire journal files, and syncs some more of the logs that
+// those files cover.
 func (n *node) retireJournal() {
 	if n.retirement == nil && n.journal.Bytes() > 0 && n.w.chance(0.2) {
 		scope := journal.RetireSealed
@@ -65,7 +66,7 @@ func (n *node) retireJournal() {
 	}
 }
 
-// replayJournal replays what the end of the process has left, as a start does.
+// replayJournal replays the journal that the last process left, as a broker does at startup.
 func (n *node) replayJournal() {
 	pending, err := journal.Read(n.disk, logDir)
 	if pending != nil && err == nil {

@@ -8,8 +8,8 @@ import (
 
 var slowPartitions = flag.Int("slow-partitions", 50, "how many partitions TestSlowPartitionsSurvivePowerLoss has")
 
-// TestJournalSurvivesPowerLoss: what only the journal has synced survives, and it brings back
-// nothing that a truncation or compaction has removed.
+// Records that only the journal has synced survive, and a replay restores nothing that a truncation
+// or compaction has removed.
 func TestJournalSurvivesPowerLoss(t *testing.T) {
 	sum := scenario(t, 40, func(seed uint64) Options {
 		o := RandomOptions(seed).WithOnlyFaults(PowerLossAll, PowerLoss, KillLeader, Isolate, FailedSync, Reassign)
@@ -24,8 +24,7 @@ func TestJournalSurvivesPowerLoss(t *testing.T) {
 	}
 }
 
-// TestSlowPartitionsSurvivePowerLoss: many partitions share the journals of one broker or three,
-// with each durability.
+// Many partitions share the journals of one broker or of three, with each durability setting.
 func TestSlowPartitionsSurvivePowerLoss(t *testing.T) {
 	sum := scenario(t, 4, func(seed uint64) Options {
 		o := RandomOptions(seed).WithOnlyFaults(PowerLossAll, PowerLoss)

@@ -12,10 +12,11 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// The shell around the marks of logs: what packages storage and replica do in the product.
+// This file maintains the marks of logs that may be missing records. In the product, packages
+// storage and replica do this.
 
 // markLogs marks the logs before a registration, given the current image. It returns all causes,
-// and whether a log lacks records that another replica may have.
+// and whether a log is missing records that another replica may have.
 func (n *node) markLogs(im *metadata.Image) (all incomplete.Causes, missesRecords bool) {
 	b, known := im.Broker(n.id)
 	elsewhere := known && !slices.Contains(n.durable.starts, b.Incarnation)
@@ -48,7 +49,8 @@ func (n *node) markClosedLog(p part, m incomplete.Mark) {
 	}
 }
 
-// suspectsLoss reports whether the broker's next start would have no proof.
+// suspectsLoss reports whether the broker would register its logs as possibly incomplete after a
+// restart.
 func (n *node) suspectsLoss() bool {
 	return n.durable.suspectedLoss || slices.ContainsFunc(n.w.parts, func(p part) bool {
 		m, _ := commitlog.ReadMarkOffline(n.disk, n.dirOf(p)) // a missing log has no mark
@@ -105,7 +107,7 @@ func (r *replica) quarantine(k replication.QuarantineRange) {
 	}
 }
 
-// rebuildRepaired copies a log with holes again, as soon as it has a leader.
+// rebuildRepaired rebuilds a log with holes as soon as its partition has a leader.
 func (r *replica) rebuildRepaired() {
 	if n := r.n; r.follower != nil && !r.view.Eligible(n.id) && r.log.Mark().HasHoles() {
 		r.quarantine(replication.QuarantineRange{From: r.base, To: r.log.End()})
@@ -115,7 +117,7 @@ func (r *replica) rebuildRepaired() {
 	}
 }
 
-// reportLoss fails if a loss is told although nothing has happened that could explain it.
+// reportLoss fails the run if a broker reports a loss that no fault can explain.
 func (w *World) reportLoss(r *replica, l incomplete.Loss) {
 	w.logf("%s tells of a loss: %+v", r, l)
 	t := w.oracleOf(r.part)

@@ -8,7 +8,8 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// The shell around the comparison of log starts: what package replica does in the product.
+// This file drives the comparison of log start offsets between replicas. In the product, package
+// replica does this.
 
 func (r *replica) agreedStart() int64 {
 	return commitlog.StartState(r.log).AgreedStart()
@@ -16,8 +17,9 @@ func (r *replica) agreedStart() int64 {
 
 func (r *replica) appliesRetention() bool { return r.leader != nil && r.leader.Confirmed(r.n.mono()) }
 
-// checkRefill fails unless an earlier release has emptied a log, or this one has no batch by which
-// to prove its start.
+// checkRefill fails the run if a replica is refilled without a reason. Valid reasons are that an
+// earlier release has emptied a log, that a disk fault was injected, or that this log has no batch
+// with which to verify its start offset.
 func (r *replica) checkRefill() {
 	if w := r.n.w; !w.oracleOf(r.part).emptied && !w.diskFaultInjected && r.log.LastEpoch() >= 0 {
 		w.fail("%s starts at %d, and is copied again without need", r, r.log.Start())
@@ -37,8 +39,8 @@ func (r *replica) takeOver() {
 	}
 }
 
-// emptyReplicas has a broker delete its committed records as an earlier release would, on nobody's word.
-// Then it is upgraded, alone or with all others.
+// emptyReplicas makes a broker delete its committed records without any request or agreement, as an
+// earlier release could. The broker is then upgraded, alone or with all others.
 func (w injector) emptyReplicas(n *node) {
 	if !w.inSync() || !startsAgree(w.World) {
 		return

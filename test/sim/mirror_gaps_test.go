@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// TestMirrorDoesNotGuessOutcomeOfTrimmedMarker: no later marker, and not the end of the copy, decides a transaction whose
-// own marker was trimmed before it was copied.
+// If a transaction's marker was trimmed before it was mirrored, neither a later marker nor the end
+// of the mirror may decide that transaction.
 func TestMirrorDoesNotGuessOutcomeOfTrimmedMarker(t *testing.T) {
 	sum := scenario(t, 10, func(seed uint64) Options {
 		return mirrorOptions(seed, SourceOptions{Transactions: true}, SourceTrim, SourceTrim, Isolate, KillLeader)
@@ -16,8 +16,8 @@ func TestMirrorDoesNotGuessOutcomeOfTrimmedMarker(t *testing.T) {
 	}
 }
 
-// TestMirrorToleratesCompactionGapsInSource: while the source keeps its tombstones and markers, the gaps
-// fail nothing, whatever both cleaners remove during a comparison of the keys.
+// While the source keeps its tombstones and markers, compaction gaps do not fail the mirror,
+// whatever both cleaners remove during a key comparison.
 func TestMirrorToleratesCompactionGapsInSource(t *testing.T) {
 	sum := scenario(t, 10, func(seed uint64) Options {
 		o := mirrorOptions(seed, SourceOptions{Transactions: seed%2 == 0}, LongOutage, Isolate, KillLeader)

@@ -12,17 +12,17 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// ingester is the shell around one leadership of a copying partition: what packages replica and
-// internal/mirror are in the product. The decisions are theirs.
+// ingester runs one leadership of a mirror partition. It does the I/O that packages replica and
+// internal/mirror do in the product, and leaves the decisions to a mirror.Follower.
 type ingester struct {
 	r         *replica
 	oracle    *mirrorOracle
 	follower  *mirror.Follower
 	proposing bool
-	storing   bool // the suspicion is on its way to the metadata
+	storing   bool // the stale key risk is being written to the metadata
 }
 
-// applyIngestState carries out a rewind, before the replica takes its role.
+// applyIngestState executes a pending rewind, before the replica assumes its role.
 func (r *replica) applyIngestState(m *metadata.Partition) {
 	r.ingest = m.Ingest
 	if m.Rewind == r.rewind {
@@ -60,7 +60,7 @@ func (r *replica) startIngester() {
 	r.n.schedule(0, loop)
 }
 
-// step asks the source once, or does the next step of the ending.
+// step sends one request to the source, or takes the next step of ending the ingest.
 func (c *ingester) step() {
 	r, s := c.r, c.oracle.source
 	switch {
@@ -137,7 +137,8 @@ func (c *ingester) compareKeys(rules mirror.LogStartPolicy) {
 	}
 }
 
-// storeStaleKeyRisk is metadata.ReportMirror: it takes a while, and needs the newest leader epoch.
+// storeStaleKeyRisk simulates metadata.ReportMirror, which takes a while and requires the newest
+// leader epoch.
 func (c *ingester) storeStaleKeyRisk(s mirror.StaleKeyRisk) {
 	r, w, epoch := c.r, c.r.n.w, c.r.view.LeaderEpoch
 	if c.storing || s == c.oracle.staleKeyRisk {
@@ -190,7 +191,7 @@ func alterIngest(p part, c metadata.IngestChange) metadata.Command {
 	return metadata.AlterIngest{Changes: []metadata.IngestChange{c}}
 }
 
-// State and the methods below make a copier a mirror.LocalLog.
+// State and the methods below implement mirror.LocalLog.
 func (c *ingester) State() mirror.LogState {
 	l := c.r.log
 	return mirror.LogState{
@@ -213,8 +214,8 @@ func (c *ingester) BatchAt(offset int64) (batch.Batch, error) {
 	return b, errors.Join(err, cutErr)
 }
 
-// LastAppend is when a leader copied the log's last batch. The disks in memory have no simulated
-// clock.
+// LastAppend returns when a leader ingested the log's last batch. The oracle tracks that, because
+// the in-memory disks have no simulated clock.
 func (c *ingester) LastAppend() time.Time {
 	return c.oracle.ingestedAt[position{c.r.log.LastEpoch(), c.r.log.End()}]
 }

@@ -15,26 +15,28 @@ import (
 	"github.com/karstlog/karst/test/internal/check"
 )
 
-// A copy has gaps and can be rewound, so it has an oracle of its own:
+// A mirror partition has gaps and can be rewound, so it has its own oracle, with these invariants:
 //
-//  1. A committed record stays until the operator rewinds, or a power cut takes it while it can
-//     still be copied again.
-//  2. A partition fails only if its source has lost records, or removed a tombstone or a marker
-//     that may not have been copied.
-//  3. A copy that ends after it has caught up gives the source's table, also after a power cut.
-//     The older records that only the copy has keep the outcomes of their transactions.
-//  4. No transaction stays open, and all replicas end equal.
-//  5. Local producers with the source's ids have each record stored, in an epoch of their own.
+//  1. A committed record stays until the operator rewinds, or until a power loss removes it while
+//     it can still be mirrored again.
+//  2. A partition fails only if its source has lost records, or has removed a tombstone or a marker
+//     that may not have been mirrored.
+//  3. A mirror that ends after it has caught up has the source's key-value view, even after a power
+//     loss. The older records that only the mirror has keep the outcomes of their transactions.
+//  4. No transaction stays open, and all replicas end up equal.
+//  5. The records of local producers that have the source's producer ids are all stored, in a
+//     leader epoch that the source has not used.
 
-// mirrorOracle is that oracle for one partition, and the state that a mirror keeps in the metadata.
+// mirrorOracle checks these invariants for one partition. It also holds the state that a mirror
+// keeps in the metadata.
 type mirrorOracle struct {
 	source       *source
-	committed    map[int64]rec // nil once a power cut may have taken some
+	committed    map[int64]rec // nil once a power loss may have removed some
 	ingestedAt   map[position]time.Time
 	rewind       metadata.Rewind // the newest
 	failure      *mirror.Failure // until the operator has rewound
 	staleKeyRisk mirror.StaleKeyRisk
-	drained      *replication.Leader // has all that the stopped source has
+	drained      *replication.Leader // has all records of the stopped source
 }
 
 // position is the end of a batch.
@@ -81,7 +83,7 @@ func (w *World) partitionOf(p part) *metadata.Partition {
 	return &t.Partitions[p.index]
 }
 
-// trackMirrors follows the reference image.
+// trackMirrors updates the mirror oracles from a change of the reference image.
 func (w *World) trackMirrors(d metadata.Delta) {
 	for _, c := range d.Topics {
 		if c.After == nil || w.o.Source == nil {
@@ -126,9 +128,9 @@ func (r *replica) eachStored(from, before int64, do func(offset int64, x rec)) {
 	}
 }
 
-// current reports whether a replica's records can be held against the committed ones.
+// current reports whether a replica's records can be compared with the committed ones.
 func (t *mirrorOracle) current(r *replica) bool {
-	r.n.w.newestImage() // notes the rewinds
+	r.n.w.newestImage() // updates the rewinds
 	return t.committed != nil && r.rewind == t.rewind
 }
 
@@ -173,7 +175,7 @@ func (t *mirrorOracle) checkOutcomes(r *replica) {
 	})
 }
 
-// mirrorRun is the course of a world with a source.
+// mirrorRun runs a world whose topics are mirror topics.
 type mirrorRun struct{ *World }
 
 func (w mirrorRun) runMirrors() {
@@ -195,7 +197,7 @@ func (w mirrorRun) runMirrors() {
 		w.endMirrors()
 	}
 	w.awaitAll("the end of the copies", func(p part) bool { return w.partitionOf(p).Ingest == nil })
-	w.run(w.now + 50*time.Millisecond) // a power cut may follow
+	w.run(w.now + 50*time.Millisecond) // a power loss may follow
 	w.checkMirrors(!w.o.Source.Failover)
 	for id := range int64(sourceProducers) {
 		if id == sourceProducers/2 && w.failure == nil {
@@ -296,7 +298,8 @@ func (w mirrorRun) checkMirrors(withSource bool) {
 			if got, err := r.readCommitted(from, keyed); err != nil || !maps.Equal(got, want) {
 				w.fail("%s has a wrong table of %d keys from %d on, want %d: %v", r, len(got), from, len(want), err)
 			}
-			// After a loss, a leader may have copied committed offsets again in other batches.
+			// After a loss, a leader may have ingested committed offsets again with other batch
+			// boundaries.
 			got, _ := r.read(from, math.MaxInt64, math.MaxInt32)
 			if !keyed && t.committed != nil && !bytes.Equal(got, first) {
 				w.fail("%s has other batches than %s", r, replicas[0])

@@ -14,26 +14,27 @@ import (
 	"github.com/karstlog/karst/test/internal/check"
 )
 
-// SourceOptions make all topics of a world copies of another cluster, which is one real log for
-// each partition. It always writes and elects; the faults SourceTrim, SourceTruncate and
-// SourceOutage do the rest.
+// SourceOptions make all topics of a world mirror another cluster, which is simulated by one real
+// log for each partition. That source keeps writing and electing new leaders. The faults
+// SourceTrim, SourceTruncate and SourceOutage cause its other events.
 type SourceOptions struct {
-	// Failover ends the copy amid the faults. Otherwise it ends after them, once it has caught up.
+	// Failover ends the mirror during the faults. Otherwise the mirror ends after them, once it has
+	// caught up.
 	Failover     bool
 	Transactions bool
-	// Rebatch cuts the same records into other batches in each response, as the conversion of old
-	// message formats does.
+	// Rebatch returns the same records with other batch boundaries in each response, as the
+	// conversion of old message formats does.
 	Rebatch     bool
 	FollowStart bool
 }
 
 const (
-	// sourceProducers is how many producer ids the source uses. The local cluster has given them out
-	// too.
+	// sourceProducers is how many producer ids the source uses. The local cluster has allocated the
+	// same ids.
 	sourceProducers = 4
 	// sourceRetention is the source's delete.retention.ms. Only an outage lasts that long.
 	sourceRetention = time.Hour
-	// sourceTxnTimeout is long enough for most copies to end with transactions still open.
+	// sourceTxnTimeout is long enough for most mirrors to end with transactions still open.
 	sourceTxnTimeout = 30 * time.Second
 )
 
@@ -44,7 +45,7 @@ type source struct {
 	reader      *replica // has only the log
 	log         *commitlog.Log
 	epoch       int32
-	clockOffset time.Duration // how far outages have put its clock, and that of its copy, ahead
+	clockOffset time.Duration // how far outages have advanced its clock and its mirror's
 	stopped     bool
 	lost        bool // it has truncated records, or had an outage
 	// txnBatches are the batches of all transactions, with their markers. No trim removes them.
@@ -91,8 +92,9 @@ func (s *source) run() {
 	s.w.after(s.w.between(0, 40*time.Millisecond), s.run)
 }
 
-// stop ends the writes. The open transactions time out later, as under a coordinator. Until then a
-// copy may be unable to compare its keys, if a truncation has reopened a transaction before a gap.
+// stop ends the writes. The open transactions time out later, as they would with a coordinator.
+// Until then, a mirror may be unable to compare its keys, if a truncation has reopened a
+// transaction before a gap.
 func (s *source) stop() {
 	s.stopped = true
 	s.w.after(sourceTxnTimeout, s.abortOpenTxns)
@@ -143,7 +145,7 @@ func (s *source) append(b batch.Batch, marker bool) {
 	}
 }
 
-// elect sometimes passes the lead that the copy's epoch has.
+// elect raises the source's leader epoch, sometimes by more than the mirror's epoch is ahead.
 func (s *source) elect() {
 	s.epoch += []int32{1, 1, 2, 99, 100, 150}[s.w.rng.IntN(6)]
 	s.must(s.log.SetEpoch(s.epoch))
@@ -156,8 +158,8 @@ func (s *source) compact() {
 	}
 }
 
-// trim deletes records, also some that were not copied yet. Keys of a compacted topic would stay in
-// the copy, as they should.
+// trim deletes records, including some that were not mirrored yet. It skips compacted topics,
+// because their keys would correctly stay in the mirror.
 func (s *source) trim() {
 	start, end := s.log.Start(), s.log.End()
 	if !s.log.Config().Compact {
@@ -165,7 +167,7 @@ func (s *source) trim() {
 	}
 }
 
-// truncate is an unclean election.
+// truncate simulates an unclean election.
 func (s *source) truncate() {
 	to := max(s.log.Start(), s.log.TombstoneRemovals().CompactedBelow(), s.log.End()-s.w.rng.Int64N(30))
 	s.elect()
@@ -193,7 +195,8 @@ func (s *source) abortedOffsets() map[int64]bool {
 	return aborted
 }
 
-// outage lets more than delete.retention.ms pass at once, in which the source writes and compacts.
+// outage skips more than delete.retention.ms in one step, during which the source writes and
+// compacts.
 func (s *source) outage() {
 	for range 100 {
 		s.write()
@@ -209,7 +212,7 @@ func (s *source) outage() {
 	s.lost = true
 }
 
-// check answers OffsetForLeaderEpoch and ListOffsets as a broker does.
+// check responds to OffsetForLeaderEpoch and ListOffsets as a broker does.
 func (s *source) check(q mirror.Request) mirror.CheckResponse {
 	r := mirror.CheckResponse{Request: q, Epoch: -1, EpochEnd: -1, Start: s.log.Start(), End: s.log.End()}
 	if q.Epoch < 0 {
@@ -237,7 +240,7 @@ func (s *source) fetch(q mirror.Request) mirror.FetchResponse {
 	return r
 }
 
-// Read and OpenTxns make a source a mirror.SourceLog.
+// Read and OpenTxns implement mirror.SourceLog.
 func (s *source) Read(from int64, committed bool) (mirror.Page, error) {
 	return s.reader.page(from, committed, s.w.o.FetchBytes)
 }
@@ -267,7 +270,8 @@ func (s *source) rebatch(p []byte) (out []byte) {
 	return out
 }
 
-// finalView aborts what is open, as the end of a copy does, and returns what a consumer reads.
+// finalView aborts the open transactions, as the end of a mirror does, and returns what a consumer
+// reads.
 func (s *source) finalView() keyValueView {
 	s.abortOpenTxns()
 	t, err := s.reader.readCommitted(s.log.Start(), s.log.Config().Compact)
@@ -275,7 +279,7 @@ func (s *source) finalView() keyValueView {
 	return t
 }
 
-// disturbSource inflicts a fault of the other cluster.
+// disturbSource injects a fault into the source cluster.
 func (w injector) disturbSource(f Fault) {
 	s := w.mirrors[w.parts[w.rng.IntN(len(w.parts))]].source
 	switch {

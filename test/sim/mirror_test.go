@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// mirrorOptions makes worlds of one copied partition in which a few faults happen often.
+// mirrorOptions returns worlds with one mirror partition, in which a few faults happen often.
 func mirrorOptions(seed uint64, source SourceOptions, faults ...Fault) Options {
 	o := RandomOptions(seed).WithOnlyFaults(faults...)
 	o.Topics[0].Partitions, o.FaultPeriod, o.FaultEvery = 1, 3*time.Second, 250*time.Millisecond
@@ -13,8 +13,8 @@ func mirrorOptions(seed uint64, source SourceOptions, faults ...Fault) Options {
 	return o
 }
 
-// TestMirrorEndsCleanlyAfterCutoverOrFailover: after a cut-over or a failover no transaction is open, local producers lose
-// nothing, and a power cut right after the end takes nothing back.
+// After a cutover or a failover, no transaction is open, local producers lose nothing, and a power
+// loss right after the end undoes nothing.
 func TestMirrorEndsCleanlyAfterCutoverOrFailover(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
 		source := SourceOptions{Transactions: true, Failover: seed%2 == 0}
@@ -22,16 +22,16 @@ func TestMirrorEndsCleanlyAfterCutoverOrFailover(t *testing.T) {
 	})
 }
 
-// TestMirrorReplicasMatchDespiteRebatching: leaders get the same offsets in other batches, or not at all, and the
-// replicas still end with the same bytes.
+// Leaders get the same offsets with other batch boundaries, or not at all, and the replicas still
+// end up with the same bytes.
 func TestMirrorReplicasMatchDespiteRebatching(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
 		return mirrorOptions(seed, SourceOptions{Rebatch: true, FollowStart: seed%2 == 0}, KillLeader, Isolate, SlowLink, SourceTrim)
 	})
 }
 
-// TestMirrorRewindsAfterSourceTruncation: the copy fails and keeps them. After the rewind all replicas follow the
-// source again, also those that were away.
+// When the source loses records, the mirror fails and keeps them. After the rewind, all replicas
+// follow the source again, including those that were down.
 func TestMirrorRewindsAfterSourceTruncation(t *testing.T) {
 	sum := scenario(t, 20, func(seed uint64) Options {
 		return mirrorOptions(seed, SourceOptions{Transactions: true}, SourceTruncate, SourceTruncate, LongOutage, KillLeader)
@@ -41,7 +41,7 @@ func TestMirrorRewindsAfterSourceTruncation(t *testing.T) {
 	}
 }
 
-// TestMirrorRestartsAfterMissingTombstones: a copy that has missed tombstones or markers begins anew.
+// A mirror that has missed tombstones or markers starts again from the beginning.
 func TestMirrorRestartsAfterMissingTombstones(t *testing.T) {
 	sum := scenario(t, 10, func(seed uint64) Options {
 		o := mirrorOptions(seed, SourceOptions{Transactions: seed%2 == 0}, SourceOutage, LongOutage, KillLeader)

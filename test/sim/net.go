@@ -2,7 +2,8 @@ package sim
 
 import "time"
 
-// network is what lies between hosts: brokers by their id, clients by numbers from clientHost up.
+// network connects the hosts. A broker's host is its id, and clients are numbered from clientHost
+// up.
 type network struct {
 	w      *World
 	cut    map[link]bool          // one direction
@@ -16,8 +17,8 @@ type network struct {
 // link is a direction between two hosts.
 type link struct{ from, to int }
 
-// conn carries messages in order, one way, until it is broken. Messages that are in flight then may still arrive: they lie in a
-// buffer on the other side.
+// conn carries messages in order, in one direction, until it is broken. Messages that are then in
+// flight may still arrive, because they are already in the receiver's buffer.
 type conn struct {
 	link   link
 	last   time.Duration // when the last message arrives
@@ -52,7 +53,8 @@ func (n *network) request(c *conn, deliver func()) {
 	}
 }
 
-// send puts a message on a connection. deliver runs at the receiver, or never: the sender learns of that by silence only.
+// send puts a message on a connection. deliver runs at the receiver, unless the message is lost.
+// The sender is not notified of a loss.
 func (n *network) send(c *conn, deliver func()) {
 	if n.w.chance(n.loss) {
 		c.broken = true

@@ -18,35 +18,36 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// node is a machine with a broker on it. A crash loses the fields from life on; the others survive.
+// node is a machine with a broker on it. A crash loses the fields from runID on, and the others
+// survive.
 type node struct {
 	w          *World
 	host       int
 	id         metadata.BrokerID
 	rack       string
 	disk       *vfs.Mem
-	boot       uuid.UUID            // changes with every start of the machine
+	boot       uuid.UUID            // changes with every boot of the machine
 	durable    durableState         // small synced files of the log directory
-	logsAtExit map[part]logContents // what the last end of the process left of each log
+	logsAtExit map[part]logContents // each log's contents when the process last ended
 	skew       time.Duration
 
 	static map[string]string // the broker's configuration file
 
-	cleansFrom        time.Duration // until then the cleaner rests
-	syncsFrom         time.Duration // until then no sync of the flusher or a waiter ends
-	fetchesFrom       time.Duration // until then its followers ask for nothing
+	cleansFrom        time.Duration // the cleaner is idle until then
+	syncsFrom         time.Duration // no requested or background sync completes until then
+	fetchesFrom       time.Duration // its followers do not fetch until then
 	ignoreBoundsUntil time.Duration // until then they ignore the high watermark and the log start of responses
-	uploadsFrom       time.Duration // until then only a backup's cut starts an upload
-	slowSync          time.Duration // is added to each sync that somebody waits for
+	uploadsFrom       time.Duration // until then only a backup starts an upload
+	slowSync          time.Duration // added to each sync that a request waits for
 	space             commitlog.DiskSpace
 	diskStall         atomic.Pointer[files.StallError]
 
-	voter  bool // a member of the quorum; its log outlives everything but the disk
+	voter  bool // a member of the quorum; only a disk loss deletes its Raft log
 	stored int  // entries in it
 	wiped  bool // was a voter before its disk was replaced
 
 	up, paused bool
-	runID      int // grows with each start of the process
+	runID      int // increases whenever the process starts or ends
 	stalled    []func()
 	conns      map[connKey]*conn
 
@@ -60,7 +61,7 @@ type node struct {
 	proposalSeq uint64
 
 	incarnation      uuid.UUID
-	lostCache        bool // before this start
+	lostCache        bool // before this run
 	confirmed        bool // the image had this incarnation, not fenced
 	cache            *commitlog.FileCache
 	journal          *journal.Journal
@@ -71,25 +72,25 @@ type node struct {
 	impairmentDriver *impairmentDriver // nil in a world without racks
 	keeper           txn.OutcomeReleaser
 	synced           syncedTopics
-	expiryDriver     *expiryDriver // nil in a world without an odd broker
+	expiryDriver     *expiryDriver // nil in a world without a misconfigured broker
 }
 
 // durableState is what a log directory keeps in small files, each written atomically and synced.
 type durableState struct {
 	starts        []uuid.UUID // start ids: the last one that was confirmed, and those written since
-	boot          uuid.UUID   // under which the last start was written
-	clean         bool        // the last stop was clean
-	unsyncedLost  bool        // since the confirmed start, what was not synced may have been lost
+	boot          uuid.UUID   // the boot id when the last start id was written
+	clean         bool        // the last shutdown was clean
+	unsyncedLost  bool        // unsynced data may have been lost since the confirmed start
 	suspectedLoss bool        // since the confirmed start, a sync or the opening of a log has failed
 	checkpoints   map[part]checkpoint
-	unservable    map[part]bool                 // logs that are known to be damaged
-	formerEnds    map[part]replication.EpochEnd // of those, as far as a clean stop has recorded them
-	quarantined   []int64                       // the values in its strays
+	unservable    map[part]bool                 // logs that are known to be corrupt
+	formerEnds    map[part]replication.EpochEnd // their ends, if a clean shutdown has recorded them
+	quarantined   []int64                       // the values in its stray logs
 	expiryState   expiry.Message
 	synced        durability.Topics
 }
 
-// checkpoint is what the offset checkpoint files say about a log.
+// checkpoint is a log's entries in the offset checkpoint files.
 type checkpoint struct{ recovery, hw, start, cleaned int64 }
 
 // part is a partition of a topic. The id keeps a topic apart from an earlier one of its name.
@@ -127,7 +128,7 @@ func newNode(w *World, host int) *node {
 	return n
 }
 
-// format is an empty disk.
+// format initializes an empty disk.
 func (n *node) format() {
 	n.durable = durableState{checkpoints: map[part]checkpoint{}, unservable: map[part]bool{}, formerEnds: map[part]replication.EpochEnd{}}
 	if err := cmp.Or(n.disk.MkdirAll(logDir, 0o755), n.disk.SyncDir("/")); err != nil {
@@ -141,7 +142,7 @@ const logDir = "/log"
 func (n *node) mono() time.Time { return startTime.Add(n.w.now) }
 func (n *node) wall() time.Time { return startTime.Add(n.w.now + n.skew) }
 
-// schedule schedules do on this node. A restart of the process cancels it.
+// schedule runs do on this node after a delay. A restart of the process cancels it.
 func (n *node) schedule(d time.Duration, do func()) {
 	runID := n.runID
 	n.w.after(d, func() {
@@ -209,7 +210,7 @@ func (n *node) start() {
 	}
 }
 
-// crash is kill -9: what was written stays.
+// crash simulates kill -9. All written data survives.
 func (n *node) crash() {
 	n.w.logf("broker %d is killed", n.id)
 	n.end()
@@ -217,7 +218,7 @@ func (n *node) crash() {
 	n.recoverDisk(true)
 }
 
-// stop is a clean end of the process: everything is on disk.
+// stop ends the process cleanly, with all data synced.
 func (n *node) stop() {
 	for _, r := range n.sortedReplicas() {
 		if err := r.log.Close(); err != nil {
@@ -234,7 +235,7 @@ func (n *node) stop() {
 	n.recoverDisk(true)
 }
 
-// losePower is a machine that loses power: what was not synced may be gone, and the next start is another boot.
+// losePower simulates a power loss. Unsynced data may be lost, and the machine gets a new boot id.
 func (n *node) losePower() {
 	n.w.logf("broker %d loses power", n.id)
 	n.end()
@@ -244,7 +245,7 @@ func (n *node) losePower() {
 	n.w.accountForLoss(n, false)
 }
 
-// wipe is a disk that is replaced by an empty one.
+// wipe replaces the disk with an empty one.
 func (n *node) wipe() {
 	n.w.logf("broker %d loses its disk", n.id)
 	n.end()
@@ -257,7 +258,8 @@ func (n *node) wipe() {
 	n.w.accountForLoss(n, true)
 }
 
-// recoverDisk recovers what the end of the process left on the disk. Without sameBoot, unsynced pages may be missing.
+// recoverDisk recovers the logs that the process left on the disk. Without sameBoot, unsynced pages
+// may be missing.
 func (n *node) recoverDisk(sameBoot bool) {
 	n.replayJournal()
 	n.logsAtExit = map[part]logContents{}

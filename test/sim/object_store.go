@@ -12,37 +12,37 @@ import (
 	"github.com/karstlog/karst/internal/archive"
 )
 
-// StoreOptions give a world a store. Compacted topics are backed up, and never tiered.
+// StoreOptions give a world an object store. Compacted topics are backed up, and never tiered.
 type StoreOptions struct {
 	Tiered, Backup               bool
 	LocalBytes, RetentionBytes   int64 // -1: no limit
 	DataObjectBytes              int64
-	MaxWait                      time.Duration // of records for a full piece
+	MaxWait                      time.Duration // how long records wait for a full data object
 	BackupEvery, BackupRetention time.Duration
 }
 
-// store is a bucket. A request takes effect at one moment, which may be long after its sender has
-// given up, was deposed or has died.
+// store is a simulated bucket. A request takes effect atomically, possibly long after its sender
+// has timed out, was deposed or has crashed.
 type store struct {
 	w       *World
 	objects map[string][]byte
-	// Until these times it answers nothing, answers slowly, or fails some requests.
+	// Until these times, the store does not respond, responds slowly, or fails some requests.
 	outageUntil, slowUntil, flakyUntil time.Duration
 	pending                            int // requests that have not taken effect yet
 
-	backupsByName map[metadata.ObjectName]*archive.Backup // those among objects
+	backupsByName map[metadata.ObjectName]*archive.Backup // the backups among objects
 	catalogs      map[archive.Key]*archive.Catalog        // all that were ever written
-	// lateBackups are the points that arrived after their writer had given up or was deposed. A sweep may
-	// have missed them, so they need not be whole.
+	// lateBackups are the backups that arrived after their writer had timed out or was deposed. A
+	// garbage collection may have missed them, so they may be missing objects.
 	lateBackups map[metadata.ObjectName]bool
 	ArchiveCounts
 }
 
-// ArchiveCounts say what happened in a world with a store.
+// ArchiveCounts count the events in a world with an object store.
 type ArchiveCounts struct {
-	Uploads, Fenced   int64 // commits that were taken and refused
+	Uploads, Fenced   int64 // commits that were accepted and rejected
 	Merges            int64
-	Restarts, Repairs int64 // of followers at the archive's end, and of leaders that lacked a part of it
+	Restarts, Repairs int64 // of followers at the archive's end, and of leaders that were missing part of it
 	Backups           int64 // complete ones
 	Collected         int64 // objects
 }
@@ -70,7 +70,8 @@ func (s *store) disturb(f Fault) {
 	}
 }
 
-// request runs effect in the store, or never. Then done runs on n, unless its process has ended.
+// request runs effect in the store, unless the request is lost. Then done runs on n, unless its
+// process has ended.
 func (s *store) request(n *node, effect func() error, done func(error)) {
 	w := s.w
 	delay, reaches, result := w.between(time.Millisecond, 15*time.Millisecond), true, errStore
@@ -150,7 +151,7 @@ func (s *store) catalog(id metadata.PartitionID, name metadata.ObjectName) (*arc
 	return archive.DecodeCatalog(id, name, object)
 }
 
-// readDataObject returns the batches and the index of a piece.
+// readDataObject returns the batches and the index of a data object.
 func (s *store) readDataObject(id metadata.PartitionID, p archive.DataObject) ([]byte, *archive.Index, error) {
 	key := archive.DataObjectKey(id, p.Name)
 	object, err := s.get(key)

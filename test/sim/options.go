@@ -10,30 +10,30 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// Options configures a run. Draw derives them from a seed; a test may change them.
+// Options configures a run. RandomOptions derives them from a seed, and a test may change them.
 type Options struct {
 	Seed    uint64
 	Brokers int
 	Racks   string // one letter for each broker, or empty
 	Topics  []TopicOptions
-	// Producers and Consumers write and read while faults happen, for FaultPeriod; then everything is healed.
+	// Producers and Consumers run while faults are injected, for FaultPeriod. Then all faults end.
 	Producers, Consumers int
 	FaultPeriod          time.Duration
 	MaxLag               time.Duration // replica.lag.time.max.ms
-	FaultEvery           time.Duration // about
-	Faults               []Fault       // what may happen; the same one again makes it more likely
+	FaultEvery           time.Duration // on average
+	Faults               []Fault       // the possible faults; repeating one makes it more likely
 	AcksAll              bool          // all producers use acks=all
 	LeaderAcks           bool          // the first producer uses acks=1
 	RaftLag              time.Duration // how late brokers may learn what the quorum committed
-	ProduceInterval      time.Duration // between the batches of a producer; 0 draws one for each
+	ProduceInterval      time.Duration // between the batches of a producer; 0: random for each
 	FailOnISRExpansion   bool          // see injector.failOnISRExpansion
 	FetchBytes           int           // of a follower
 	SegmentBytes         int32
 	Journal              bool // small syncs go to the brokers' journals
 	DiskLoss             bool // see faults_disk_loss.go
 	MisconfiguredBroker  bool // see retention.go
-	Fsync                bool // the brokers' default is karst.durability=fsync; Draw leaves it at cache
-	MixedDurability      bool // each run of a broker draws that default, and topics change theirs
+	Fsync                bool // the brokers' default is karst.durability=fsync; RandomOptions leaves it at cache
+	MixedDurability      bool // each run of a broker picks that default at random, and topics change theirs
 
 	TxnProducers      int     // transactional ids; every second one bumps its epoch with each transaction
 	PowerLossAfterTxn float64 // share of the transactions after whose end all brokers lose power
@@ -51,19 +51,20 @@ type TopicOptions struct {
 	Compact                         bool
 }
 
-// The millions of a seed say which features its world has: seed 3,000,017 has both.
+// The millions of a seed are a bit set of its world's features. For example, seed 3,000,017 has
+// transactions and compaction.
 const (
 	TransactionSeeds = 1_000_000
 	CompactionSeeds  = 2_000_000
 	MirrorSeeds      = 4_000_000
-	StoreSeeds       = 8_000_000 // not with a source
+	StoreSeeds       = 8_000_000 // not together with a mirror
 	JournalSeeds     = 16_000_000
 	ZoneSeeds        = 32_000_000
 	DiskLossSeeds    = 64_000_000  // with no other feature
 	RetentionSeeds   = 128_000_000 // likewise
 )
 
-// RandomOptions makes the options of a seed.
+// RandomOptions derives options from a seed.
 func RandomOptions(seed uint64) Options {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	o := Options{
@@ -106,8 +107,9 @@ func RandomOptions(seed uint64) Options {
 	return o
 }
 
-// WithDiskLoss gives disks back empty, older, with a partition missing, or repaired, between
-// restarts. The seed chooses among all sizes of up to three replicas.
+// WithDiskLoss changes the disks of stopped brokers: a disk returns empty, older, with a partition
+// missing, or with a repaired log. The seed selects among all combinations of up to three replicas
+// and min.insync.replicas.
 func (o Options) WithDiskLoss() Options {
 	rng := rand.New(rand.NewPCG(o.Seed, 7))
 	size := [][2]int{{1, 1}, {2, 1}, {2, 2}, {3, 1}, {3, 2}, {3, 3}, {3, 1}}[o.Seed%7]
@@ -122,8 +124,8 @@ func (o Options) WithDiskLoss() Options {
 	return o
 }
 
-// WithZones puts the brokers into three racks, and adds the faults that impair a broker. Finding
-// those takes seconds, so these worlds are longer and calmer.
+// WithZones puts the brokers into three racks, and adds the faults that impair a broker. Detecting
+// those takes seconds, so these worlds run longer and have fewer faults per second.
 func (o Options) WithZones() Options {
 	o.Racks = "abcab"[:o.Brokers]
 	o.FaultPeriod, o.FaultEvery, o.ProduceInterval = 30*time.Second, 2*time.Second, 100*time.Millisecond
@@ -133,15 +135,17 @@ func (o Options) WithZones() Options {
 	return o
 }
 
-// WithOnlyFaults makes those faults the ones that happen, often, in short worlds of three brokers.
+// WithOnlyFaults returns a short world of three brokers in which only the given faults occur, and
+// occur often.
 func (o Options) WithOnlyFaults(faults ...Fault) Options {
 	o.Brokers, o.Topics, o.Faults = 3, []TopicOptions{{Partitions: 2, Replicas: 3, MinInsync: 2}}, faults
 	o.FaultEvery, o.FaultPeriod = 400*time.Millisecond, 5*time.Second
 	return o
 }
 
-// WithTransactions adds transactional producers of both protocols, and more power cuts. Some of
-// these worlds have one broker, few epochs for a producer id, or ids that expire at once.
+// WithTransactions adds transactional producers of both protocols, and more power losses. Some of
+// these worlds have one broker, few epochs for a producer id, or transactional ids that expire
+// almost immediately.
 func (o Options) WithTransactions() Options {
 	rng := rand.New(rand.NewPCG(o.Seed, 3))
 	o.TxnProducers, o.Producers, o.Consumers = 2+rng.IntN(2), 1, 1
@@ -164,7 +168,7 @@ func (o Options) WithTransactions() Options {
 	return o
 }
 
-// WithCompaction compacts all topics, and adds long absences and elections.
+// WithCompaction compacts all topics, and adds long broker outages and elections.
 func (o Options) WithCompaction() Options {
 	rng := rand.New(rand.NewPCG(o.Seed, 4))
 	o.Topics = slices.Clone(o.Topics)
@@ -180,8 +184,8 @@ func (o Options) WithCompaction() Options {
 	return o
 }
 
-// WithMirror makes the topics copies. The source takes the place of the clients, and of the faults
-// that need them or that a copy refuses.
+// WithMirror makes the topics mirror topics. The source replaces the clients. Its faults replace
+// those that need clients, and those that a mirror topic would reject.
 func (o Options) WithMirror() Options {
 	rng := rand.New(rand.NewPCG(o.Seed, 5))
 	o.Source = &SourceOptions{Failover: rng.IntN(3) == 0, Transactions: o.TxnProducers > 0, FollowStart: rng.IntN(2) == 0}
@@ -196,8 +200,8 @@ func (o Options) WithMirror() Options {
 	return o
 }
 
-// WithStore tiers the topics, backs them up, or both. It adds faults of the store, and those after
-// which a leader lacks records.
+// WithStore tiers the topics, backs them up, or both. It adds faults of the object store, and
+// faults after which a leader is missing records.
 func (o Options) WithStore() Options {
 	rng := rand.New(rand.NewPCG(o.Seed, 6))
 	kind := rng.IntN(3)
@@ -209,7 +213,7 @@ func (o Options) WithStore() Options {
 		BackupRetention: time.Duration(1+rng.IntN(2)) * time.Second,
 	}
 	o.SegmentBytes, o.FaultPeriod, o.Consumers = min(o.SegmentBytes, 1024<<rng.IntN(3)), min(o.FaultPeriod, 5*time.Second), 1
-	if o.Store.DataObjectBytes > 8192 && o.DeleteRetention == 0 { // many small pieces in one segment, which are merged
+	if o.Store.DataObjectBytes > 8192 && o.DeleteRetention == 0 { // many small data objects in one segment, which are merged
 		o.SegmentBytes, o.Store.MaxWait = o.SegmentBytes*16, 0
 	}
 	more := []Fault{StoreOutage, StoreSlow, StoreSlow, StoreFlaky, UncleanElection, UncleanElection, LaggingSuccessor, WipeDisk, LongOutage, PauseLeader}

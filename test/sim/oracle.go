@@ -12,10 +12,11 @@ import (
 	"github.com/karstlog/karst/test/internal/check"
 )
 
-// partitionOracle is the oracle for one partition: the records that were committed or acknowledged, and must not be lost.
+// partitionOracle tracks the records of one partition that were committed or acknowledged, and must
+// not be lost.
 type partitionOracle struct {
 	recs       []rec           // committed; the index is the offset
-	durableEnd int64           // records below must survive; the loss of later ones is excused
+	durableEnd int64           // records below it must survive; later ones may be lost
 	acked      map[int64]int64 // value by offset, acknowledged with acks=all
 	leaders    map[metadata.LeaderEpoch]uuid.UUID
 	current    *replica // leads in the newest epoch
@@ -24,25 +25,26 @@ type partitionOracle struct {
 	usedCache bool                 // a leader has used karst.durability=cache
 	minISR    int                  // lowest min.insync.replicas since all replicas were in sync
 	lostData  map[*node]bool       // lost power or disk since they were in sync
-	corrupted *node                // of damaged: its files were damaged, which it may not have noticed
+	corrupted *node                // one of lostData: its files were corrupted, which it may not have noticed
 	losses    int                  // number of unavoidable data losses
-	lostIn    metadata.LeaderEpoch // of the leader that showed the last one
+	lostIn    metadata.LeaderEpoch // of the leader that revealed the last one
 
 	beforeLoss   []rec // recs before the last loss
-	lossAllowed  bool  // some loss was excused
+	lossAllowed  bool  // some loss was allowed
 	emptied      bool  // see injector.emptyReplicas
-	lossReported bool  // a broker has told of a loss
+	lossReported bool  // a broker has reported a loss
 
-	syncedBeforeReassign int64 // the only replica had synced this much when it began to move; no power cut takes it
+	syncedBeforeReassign int64 // the only replica's synced end when its reassignment began; survives power loss
 	rebuildCount         rebuildCount
 	handover             *handover // the last one
 
-	archived int64                // the end of the pointer; nothing excuses a loss below it
-	deleted  int64                // the highest log start that was ever asked for
+	archived int64                // the end of the pointer; no loss is allowed below it
+	deleted  int64                // the highest log start that was ever requested
 	unclean  metadata.LeaderEpoch // of the last unclean election
-	// lostSynced is set once a disk was lost or an election was unclean. That can take synced markers,
-	// whose decisions nobody keeps. undecided is set if a transaction is then open at the log's end:
-	// it hangs, or ends like its producer's next one.
+	// lostSynced is set once a disk was lost or an election was unclean. That can lose synced
+	// markers, whose outcomes are no longer stored anywhere. undecided is set if a transaction is
+	// then open at the log's end. Such a transaction hangs, or gets the outcome of its producer's
+	// next one.
 	lostSynced, undecided bool
 }
 
@@ -125,7 +127,7 @@ func (w *World) traceCommand(index int, c metadata.Command, d metadata.Delta, er
 	}
 }
 
-// newestImage is the image after all that is committed.
+// newestImage returns the image after all committed entries.
 func (w *World) newestImage() *metadata.Image { return w.imageAt(len(w.raft.log)) }
 
 // checkImage checks that a node's image equals the reference image.
@@ -169,7 +171,8 @@ func invalidTransition(a, b *metadata.Partition, after *metadata.Image) string {
 	}
 	for _, id := range b.ISR {
 		x, ok := after.Broker(id)
-		// Among unproven logs the longest leads even on a draining broker, because any other would lose more.
+		// Among unverified logs, the longest one leads even on a draining broker, because any other
+		// would lose more records.
 		recovered := a.Unverified && id == b.Leader
 		if joined := !slices.Contains(a.ISR, id) && !slices.Contains(a.ELR, id); joined && (!ok || x.Fenced || x.Draining && !recovered) {
 			return fmt.Sprintf("broker %d joined the in-sync set although it may not", id)
@@ -193,7 +196,7 @@ func (w *World) checkLeader(r *replica) {
 	t := w.oracleOf(r.part)
 	topic, ok := w.newestImage().TopicByID(r.part.topic)
 	if !ok || w.diskLossOracle != nil || topic.Partitions[r.part.index].LeaderEpoch > r.view.LeaderEpoch {
-		return // its image is old: nobody follows it
+		return // its image is stale, so no replica follows it
 	}
 	if t.unclean > max(t.epoch, 0) {
 		t.lostSynced = true
@@ -219,7 +222,8 @@ func (w *World) checkLeader(r *replica) {
 	w.restoreLostRecords(r, t)
 }
 
-// restoreLostRecords counts records as committed again that an earlier leader had lost, and this one has.
+// restoreLostRecords counts records as committed again if an earlier leader had lost them and this
+// one has them.
 func (w *World) restoreLostRecords(r *replica, t *partitionOracle) {
 	known, hw := len(t.recs), int(max(r.log.HighWatermark(), r.log.TombstoneRemovals().CompactedBelow()))
 	if hw <= known || hw > len(t.beforeLoss) || !slices.Equal(t.recs, t.beforeLoss[:known]) {
@@ -278,11 +282,11 @@ func (w *World) checkCommitted(r *replica, hw int64) {
 			return
 		}
 		w.hashIntoTrace(uint64(i), uint64(got.value), uint64(got.epoch))
-		// The archive makes records firm again while a replica may not have heard of the loss.
+		// Archiving raises durableEnd again, while a replica may not have learned of the loss yet.
 		stale := i >= t.durableEnd && r.view.LeaderEpoch < t.epoch || w.store != nil && r.view.LeaderEpoch < t.lostIn
 		switch {
 		case stale && (i >= int64(len(t.recs)) || t.recs[i] != got) && t.losses > 0:
-			return // from before an excused data loss
+			return // from before an allowed data loss
 		case i < int64(len(t.recs)) && t.recs[i] != got:
 			w.fail("%s: committed offset %d holds %v, elsewhere %v", r, i, got, t.recs[i])
 			return
@@ -303,10 +307,11 @@ func (w *World) checkCommitted(r *replica, hw int64) {
 	}
 }
 
-// noteTruncation makes the checks verify offsets from to on again.
+// noteTruncation makes the checks verify the offsets from the truncation point on again.
 func (w *World) noteTruncation(r *replica, to int64) { r.checked = min(r.checked, to) }
 
-// checkConsumed checks that a consumer gets only committed records. A deposed leader is exempt after an excused data loss.
+// checkConsumed checks that a consumer gets only committed records. A deposed leader is exempt
+// after an allowed data loss.
 func (w *World) checkConsumed(p part, epoch metadata.LeaderEpoch, offset int64, x rec) {
 	t := w.oracleOf(p)
 	if t.losses > 0 && (offset >= t.durableEnd || epoch < t.epoch) {
@@ -317,7 +322,7 @@ func (w *World) checkConsumed(p part, epoch metadata.LeaderEpoch, offset int64, 
 	}
 }
 
-// checkReadable fails if the current leader calls a committed offset out of range.
+// checkReadable fails if the current leader reports a committed offset as out of range.
 func (w *World) checkReadable(r *replica, from int64) {
 	if t := w.oracleOf(r.part); from <= int64(len(t.recs)) && r == t.current {
 		w.fail("%s: a consumer at %d is out of range, the log ends at %d", r, from, r.log.End())
@@ -345,8 +350,9 @@ func (w *World) acked(p part, ws []check.Write, offset int64, acks int8) {
 	}
 }
 
-// accountForLoss works out what had to survive a power cut or a lost disk: everything, while fewer than min.insync.replicas machines
-// have lost something since they were last in sync. Otherwise only the records that the worst-hit one retains.
+// accountForLoss determines which records must survive a power loss or a lost disk. All of them
+// must, while fewer than min.insync.replicas machines have lost data since they were last in sync.
+// Otherwise, only the records that the worst-hit machine retains must survive.
 func (w *World) accountForLoss(n *node, wiped bool) {
 	im := w.newestImage()
 	for _, p := range w.parts {
@@ -369,7 +375,8 @@ func (w *World) accountForLoss(n *node, wiped bool) {
 	}
 }
 
-// allowLossIfUnavoidable gives up what the damaged machines of a partition lack, if there are enough of them.
+// allowLossIfUnavoidable allows the loss of the records that a partition's affected machines are
+// missing, if at least min.insync.replicas machines are affected.
 func (w *World) allowLossIfUnavoidable(p part, m *metadata.Partition) {
 	t := w.oracleOf(p)
 	if len(t.lostData) < min(t.minISR, minInsync(w.newestImage(), p.name), len(m.Replicas)) {
@@ -404,13 +411,13 @@ func (w *World) allowLossFrom(p part, t *partitionOracle, keep int64) {
 	}
 }
 
-// logContents is what is left of a log.
+// logContents is the records of a log, and the offset of the first.
 type logContents struct {
 	base int64
 	recs []rec
 }
 
-// contentsOf is what a machine has of a partition: in its process, or on its disk.
+// contentsOf returns what a machine has of a partition, in its process or on its disk.
 func (n *node) contentsOf(p part) logContents {
 	if r := n.replicas[p]; n.up && r != nil {
 		return logContents{r.base, r.recs}
@@ -418,7 +425,7 @@ func (n *node) contentsOf(p part) logContents {
 	return n.logsAtExit[p]
 }
 
-// commonPrefix is up to which offset a log holds what is committed.
+// commonPrefix returns the offset up to which a log matches the committed records.
 func commonPrefix(a logContents, committed []rec) int64 {
 	i := min(a.base, int64(len(committed)))
 	for i < int64(len(committed)) && i-a.base < int64(len(a.recs)) && a.recs[i-a.base] == committed[i] {
@@ -464,7 +471,7 @@ func (w *World) noteResynced() {
 		}
 		m := &topic.Partitions[p.index]
 		switch required := minInsync(im, p.name); {
-		case required < t.minISR: // that empties the ELR, as in Kafka, even if the last member of the ISR is damaged
+		case required < t.minISR: // that empties the ELR, as in Kafka, even if the last ISR member has lost data
 			t.minISR = required
 			if len(m.ISR) == 1 && t.lostData[w.nodeByID(m.ISR[0])] {
 				w.allowLossIfUnavoidable(p, m)

@@ -13,15 +13,15 @@ import (
 type raft struct {
 	w      *World
 	log    []entry // committed; index i+1
-	tail   []entry // of the leader, on their way
+	tail   []entry // the leader's uncommitted entries
 	term   int
 	leader *node // the real one, nil between leaders
 
 	recoveredAt int // the index of the snapshot that a recovery has written
 
-	lostSince time.Duration // since when the leader has no majority, -1: it has one
+	lostSince time.Duration // since when the leader has had no majority; -1 if it has one
 	timeout   time.Duration // how long that may last
-	busy      bool          // a commit is on its way
+	busy      bool          // a commit is in progress
 }
 
 // entry is one entry of the log: the proposals that arrived while the previous entry was in flight.
@@ -31,7 +31,7 @@ type entry struct {
 	proposals []proposal
 }
 
-// proposal is the commands of one call, which are applied or refused one by one.
+// proposal is the commands of one call, which are applied or rejected one by one.
 type proposal struct {
 	from, runID int
 	seq         uint64
@@ -41,7 +41,7 @@ type proposal struct {
 // errUnknownOutcome means that the commands may have been applied, or may still be.
 var errUnknownOutcome = errors.New("outcome unknown")
 
-// errNoLeader says that nothing was proposed.
+// errNoLeader means that nothing was proposed.
 var errNoLeader = errors.New("no leader of the quorum")
 
 const (
@@ -67,7 +67,7 @@ func (r *raft) watch() {
 	case r.lostSince < 0:
 		r.lostSince = r.w.now
 		r.timeout = r.w.between(300*time.Millisecond, time.Second)
-		if !l.up && r.w.chance(0.8) { // proof that the process is gone
+		if !l.up && r.w.chance(0.8) { // a connection reset shows that the process is gone
 			r.timeout = r.w.between(5*time.Millisecond, 100*time.Millisecond)
 		}
 	case r.w.now-r.lostSince > r.timeout:
@@ -75,7 +75,7 @@ func (r *raft) watch() {
 	}
 }
 
-// promote makes those voters again whose disks were replaced, once they have caught up.
+// promote makes former voters whose disks were replaced voters again, once they have caught up.
 func (r *raft) promote() {
 	if r.leader == nil || !r.majority(r.leader) {
 		return
@@ -183,7 +183,7 @@ func (r *raft) commit(term int) {
 	r.push()
 }
 
-// broadcastCommit tells every node how far the log is committed.
+// broadcastCommit sends the commit index to every node.
 func (r *raft) broadcastCommit() {
 	l, index := r.leader, len(r.log)
 	l.schedule(0, func() { l.applyCommitted(l, index, l.leadTerm) })
@@ -286,13 +286,13 @@ func (n *node) forward(p proposal, sent *bool) {
 	}
 }
 
-// beginTerm tells a node that it was elected. The node acts once it has applied its barrier.
+// beginTerm notifies a node that it was elected. The node acts once it has applied its barrier.
 func (n *node) beginTerm(term int) {
 	n.leadTerm, n.leads = term, false
 	n.raftTerm, n.raftLeader = term, n
 }
 
-// noticeDeposed tells a leader, after a random delay, that it was deposed.
+// noticeDeposed notifies a leader, after a random delay, that it was deposed.
 func (n *node) noticeDeposed() {
 	term := n.leadTerm
 	n.schedule(n.w.between(0, 300*time.Millisecond), func() {

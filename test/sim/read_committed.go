@@ -15,14 +15,16 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// What a fault may take away is decided by accountForLoss alone: with karst.durability=cache, the end of
-// a partition that min.insync.replicas machines had not synced when they lost power. That end may
-// hold records of a committed transaction, which is then incomplete. Nothing else is excused. Every
-// record that is left has the outcome of its own transaction, even if the marker was in the lost
-// end, and no transaction stays open. Worlds with a store have one exception: truth.undecided.
+// Only accountForLoss decides what a fault may lose: with karst.durability=cache, the tail of a
+// partition that min.insync.replicas machines had not synced when they lost power. That tail may
+// hold records of a committed transaction, which is then incomplete. No other loss is allowed.
+//
+// Every remaining record has the outcome of its own transaction, even if the marker was in the lost
+// tail, and no transaction stays open. Worlds with an object store have one exception:
+// partitionOracle.undecided.
 
-// keyValueView is what a consumer at read_committed makes of a partition: the last value of each key. In
-// a topic without compaction every record is its own key.
+// keyValueView is the last value of each key, as a read_committed consumer sees a partition. In a
+// topic without compaction, every record has its own key.
 type keyValueView map[string]int64
 
 func (t keyValueView) put(value int64, keyed bool) {
@@ -45,7 +47,7 @@ func (w *World) checkMarker(p part, t *partitionOracle) {
 	if m.kind != commitMarker && m.kind != abortMarker || t.undecided {
 		return
 	}
-	w.newestImage() // notes the decisions
+	w.newestImage() // updates the transaction outcomes
 	for i, x := range slices.Backward(t.recs[:at]) {
 		if x.kind == removed || x.kind != data && x.producer == m.producer {
 			return
@@ -70,7 +72,7 @@ func endsOpen(w *World, recs []rec) bool {
 	return len(open) > 0
 }
 
-// openTransaction names a replica whose readers at read_committed do not reach the end; nil if none.
+// openTransaction returns an error if a replica's last stable offset is below its log end.
 func (w *World) openTransaction() error {
 	for _, n := range w.nodes {
 		for _, r := range n.sortedReplicas() {
@@ -84,14 +86,15 @@ func (w *World) openTransaction() error {
 	return nil
 }
 
-// rebuildCount counts how often a replica was copied again from one leader while it was not fenced.
+// rebuildCount counts how often a replica was rebuilt from the same leader while it was not fenced.
 type rebuildCount struct {
 	from  *replication.Leader
 	by    uuid.UUID // incarnation
 	times int
 }
 
-// checkRebuild fails if a follower must start again and again: its leader has to wait for it.
+// checkRebuild fails if a follower is rebuilt repeatedly. Its leader must keep the tombstones and
+// markers until the follower has caught up.
 func (w *World) checkRebuild(r *replica) {
 	source := w.nodeByID(r.view.Leader).replicas[r.part]
 	if source == nil || !slices.Contains(source.view.Peers, replication.Peer{Member: r.n.self(), MayJoinISR: true}) {
@@ -106,8 +109,8 @@ func (w *World) checkRebuild(r *replica) {
 	}
 }
 
-// checkKeyValueViews reads the replicas of a partition from their disks. Each must give the table that
-// follows from the committed records and the decisions in the metadata log.
+// checkKeyValueViews reads the replicas of a partition from their disks. Each must have the view
+// that follows from the committed records and the transaction outcomes in the metadata log.
 func (w *World) checkKeyValueViews(p part, replicas []*replica) {
 	if w.oracleOf(p).undecided {
 		return
@@ -133,7 +136,7 @@ func (w *World) checkKeyValueViews(p part, replicas []*replica) {
 	}
 }
 
-// differs names the first key whose value is not the wanted one.
+// differs returns an error for the first key whose value is not the expected one.
 func (t keyValueView) differs(w *World, p part, want keyValueView) error {
 	if maps.Equal(t, want) {
 		return nil
@@ -170,8 +173,8 @@ func (r *replica) readCommitted(from int64, keyed bool) (keyValueView, error) {
 	return keyValueViewOf(p, aborted, from, keyed)
 }
 
-// keyValueViewOf reads as Kafka's consumer does: without the batches of a producer between the first
-// offset of an aborted transaction and its next abort marker.
+// keyValueViewOf reads as Kafka's consumer does: it skips a producer's batches from the first
+// offset of an aborted transaction to its next abort marker.
 func keyValueViewOf(p []byte, aborted []files.AbortedTxn, from int64, keyed bool) (keyValueView, error) {
 	got, skipping := keyValueView{}, map[int64]bool{}
 	return got, eachBatch(p, func(b batch.Batch) error {

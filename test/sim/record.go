@@ -32,7 +32,8 @@ const (
 
 // keyOf returns the key that a value has in a compacted topic, and whether the record is a
 // tombstone. A few hot keys make whole ranges of a log obsolete. The other keys are written a few
-// times, perhaps deleted a while later, and then go out of use: a wrong value stays to the end.
+// times, perhaps deleted a while later, and then never used again, so that a wrong value stays
+// visible until the end.
 func keyOf(value int64) (key string, tombstone bool) {
 	h := uint64(value) * 0x9E3779B97F4A7C15 >> 24
 	n, newest := int64(h>>16), value/4
@@ -118,7 +119,7 @@ func eachRecord(b batch.Batch, do func(offset int64, x rec) error) error {
 	return in.Err()
 }
 
-// readBack learns from the log itself what it holds.
+// readBack rebuilds recs from the log's contents.
 func (r *replica) readBack() error {
 	r.base, r.recs = r.log.Start(), nil
 	local := r.log.LocalStart()
@@ -168,7 +169,7 @@ func (r *replica) read(from, before int64, maxBytes int) ([]byte, error) {
 	return out, nil
 }
 
-// trackBatches records the batches with which the log now ends.
+// trackBatches adds the batches that were just appended to recs.
 func (r *replica) trackBatches(p []byte) error {
 	if r.n.w.o.Source != nil { // mirrorOracle reads the log itself
 		return nil
@@ -189,8 +190,9 @@ func (r *replica) trackBatches(p []byte) error {
 	return err
 }
 
-// fillGap takes the offsets that compaction has removed, up to end, for the committed ones. So the
-// checks of replication see only what is there; checkKeyValueViews finds what should be there and is not.
+// fillGap fills the offsets that compaction has removed, up to end, with the committed records. The
+// replication checks therefore cover only the records that are present, and checkKeyValueViews
+// finds those that are wrongly missing.
 func (r *replica) fillGap(end int64) {
 	if !r.log.Config().Compact && r.n.w.diskLossOracle == nil { // a repair leaves gaps too
 		return

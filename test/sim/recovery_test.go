@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// TestOldDiskRejoinsAfterClusterRecovery: the metadata and two of three disks go back in time. In every
-// second world they take writes so, before they are recovered. The third disk returns later.
+// The metadata and two of three disks are rolled back. In every second world, the brokers accept
+// writes in that state before they are recovered. The third disk returns later.
 func TestOldDiskRejoinsAfterClusterRecovery(t *testing.T) {
 	testkit.Slow(t)
 	for seed := *first; seed < *first+uint64(28**more); seed++ {

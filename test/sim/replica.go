@@ -11,16 +11,19 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// replica is the shell around a partition's machines on one node: what package replica is in the product.
+// replica drives a partition's leader and follower state machines on one node. In the product,
+// package replica does this.
 type replica struct {
 	n    *node
 	part part
 	log  *commitlog.Log
 	base int64 // offset of recs[0]
 	recs []rec // what the log holds, as far as the simulator knows
-	// checked is up to where records were found to be the committed ones.
+	// checked is the offset up to which the records were verified against the committed ones.
 	checked int64
-	// leaderCheckPending is set while a damaged replica leads and has not verified its log: it may lack committed records.
+	// leaderCheckPending is set until checkLeader has run for this leadership. The check waits
+	// while a corrupt replica has not verified its log, because that replica may be missing
+	// committed records.
 	leaderCheckPending bool
 
 	view            replication.View
@@ -37,14 +40,14 @@ type replica struct {
 	fsync           bool // only what is synced counts for the high watermark
 	syncing         bool
 	ingest          *metadata.Ingest
-	rewind          metadata.Rewind // the last one that was carried out
+	rewind          metadata.Rewind // the last one that was executed
 	archiveState
 
 	settledAt time.Duration // when it learns the retention that the brokers agree on
 	fetchedAt time.Time     // when a follower last sent a fetch that counted
 }
 
-// ackWait is a produce with acks=all until the high watermark passes it.
+// ackWait is a write with acks=all that waits for the high watermark to pass it.
 type ackWait struct {
 	end   int64
 	epoch metadata.LeaderEpoch
@@ -114,7 +117,7 @@ func (r *replica) String() string {
 	return fmt.Sprintf("%s-%d on %d", r.part.name, r.part.index, r.n.id)
 }
 
-// advanceStart deletes what lies below an offset.
+// advanceStart deletes the records below an offset.
 func (r *replica) advanceStart(to int64) { r.raiseStart(r.log.AdvanceStart, to) }
 
 func (r *replica) raiseStart(raise func(int64) error, to int64) {
@@ -143,7 +146,7 @@ func (r *replica) endOf(e metadata.LeaderEpoch) replication.EpochEnd {
 	return replication.EpochEnd{Epoch: metadata.LeaderEpoch(x.Epoch), End: x.End}
 }
 
-// applyView takes what an image says about the partition.
+// applyView applies the partition's state from a new image.
 func (r *replica) applyView(v replication.View) {
 	if v.LeaderEpoch < r.view.LeaderEpoch {
 		return
@@ -203,7 +206,7 @@ func (r *replica) lead() {
 	r.applyEffects(effects)
 }
 
-// applyEffects does what the leader's state machine asks for.
+// applyEffects executes the effects that the leader's state machine returns.
 func (r *replica) applyEffects(e replication.Effects) {
 	if mayMissRecords := r.n.w.oracleOf(r.part).corrupted == r.n && !r.tail.Verified() && len(r.view.ISR)+len(r.view.ELR) > 1; r.leaderCheckPending && !mayMissRecords {
 		r.leaderCheckPending = false
@@ -236,7 +239,7 @@ func (r *replica) setHighWatermark(hw int64) {
 	}
 }
 
-// completeWaits answers produces that are decided.
+// completeWaits responds to the writes with acks=all whose outcome is known.
 func (r *replica) completeWaits() {
 	waits := r.waits
 	r.waits = nil
@@ -297,7 +300,8 @@ func (r *replica) counted() int64 {
 	return r.log.End()
 }
 
-// requestSync syncs soon, once for all that is appended meanwhile, and lets the leader know.
+// requestSync schedules one sync for everything that is appended until then, and notifies the state
+// machine afterwards.
 func (r *replica) requestSync() {
 	if r.syncing {
 		return
@@ -314,7 +318,7 @@ func (r *replica) requestSync() {
 	})
 }
 
-// synced advances a leader's high watermark, or makes a follower report the sync at once.
+// synced advances a leader's high watermark, or makes a follower report the sync immediately.
 func (r *replica) synced() {
 	switch {
 	case r.leader != nil:
@@ -329,7 +333,7 @@ func (r *replica) synced() {
 	}
 }
 
-// sync is the background flusher, and now and then the checkpoints.
+// sync syncs the log and updates its checkpoint.
 func (r *replica) sync() {
 	if !r.syncByJournal() {
 		if err := r.log.Sync(); err != nil {
@@ -348,14 +352,16 @@ func (r *replica) checkpoint() checkpoint {
 	return checkpoint{recovery: c.RecoveryPoint, hw: c.HighWatermark, start: c.Start, cleaned: c.Cleaned}
 }
 
-// append is a produce. done receives the first offset, at once or when the acknowledgement is due.
+// append handles a produce request. done receives the first offset, either immediately or when the
+// acknowledgement is due.
 func (r *replica) append(b batch.Batch, acks int8, done func(offset int64, err error)) {
 	r.write(b, acks, func(epoch int32) (commitlog.AppendResult, error) {
 		return r.log.Append(b, commitlog.AppendOptions{Epoch: epoch, Now: r.n.wall()})
 	}, done)
 }
 
-// write has store append b as the leader. A marker is taken even while the ISR is too small.
+// write appends b on the leader, with the function store. A marker is accepted even while the ISR
+// is too small.
 func (r *replica) write(b batch.Batch, acks int8, store func(epoch int32) (commitlog.AppendResult, error),
 	done func(offset int64, err error),
 ) {
@@ -413,7 +419,7 @@ func (r *replica) traceOpenTransactions() {
 
 func (r *replica) traceAppend(b batch.Batch) {
 	if r.n.w.traceOut != nil && b.Transactional() {
-		_ = eachRecord(b, func(offset int64, x rec) error { // remember reports the error
+		_ = eachRecord(b, func(offset int64, x rec) error { // trackBatches reports the error
 			r.n.w.logf("%s: offset %d, producer epoch %d: %+v, %v", r, offset, b.ProducerEpoch(), x, r.n.w.transactions[x.value])
 			return nil
 		})

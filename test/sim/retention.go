@@ -12,10 +12,12 @@ import (
 	"github.com/karstlog/karst/storage/grace"
 )
 
-// In these worlds, records expire within seconds by the brokers' default retention. One broker is
-// the odd one: it gets other defaults, or a clock that is hours or years off. All run package
-// expiry. The rule is that a record which the others would keep is still served, and that one which
-// all would delete goes.
+// This file tests time-based retention with one misconfigured broker. Records expire within
+// seconds, according to the brokers' default retention. The misconfigured broker gets other
+// defaults, or a clock that is wrong by hours or years. All brokers run package expiry.
+//
+// The invariant has two parts: a record that the other brokers would keep is still served, and a
+// record that all brokers would delete is deleted.
 
 const (
 	normalRetention  = 3 * time.Second
@@ -23,7 +25,8 @@ const (
 	exchangeEvery    = 300 * time.Millisecond
 )
 
-// WithMisconfiguredBroker lets records expire, and adds the faults of the odd broker.
+// WithMisconfiguredBroker lets records expire, and adds the faults that give one broker wrong
+// defaults or a wrong clock.
 func (o Options) WithMisconfiguredBroker() Options {
 	rng := rand.New(rand.NewPCG(o.Seed, 8))
 	o.MisconfiguredBroker, o.AcksAll, o.Producers, o.Consumers = true, true, 1, 1
@@ -37,20 +40,20 @@ func (o Options) WithMisconfiguredBroker() Options {
 	return o
 }
 
-// retentionOracle is the oracle of such a world.
+// retentionOracle checks that invariant.
 type retentionOracle struct {
 	w             *World
 	misconfigured *node
-	static        map[string]string       // the odd broker's defaults from its next start on; nil: the usual
-	written       map[int64]time.Duration // the true time of each value
+	static        map[string]string       // its defaults after its next restart; nil: the normal ones
+	written       map[int64]time.Duration // the true time at which each value was written
 }
 
 func retentionConfig(d time.Duration) map[string]string {
 	return map[string]string{"log.retention.ms": strconv.FormatInt(d.Milliseconds(), 10)}
 }
 
-// disturb changes the odd broker. The seed says whether it begins as the controller, as a leader,
-// or as whatever n is.
+// disturb changes the misconfigured broker. On the first call, the seed determines whether that
+// broker is the controller, a partition leader, or n.
 func (a *retentionOracle) disturb(f Fault, n *node) {
 	w := a.w
 	if a.misconfigured == nil {
@@ -78,7 +81,7 @@ func (a *retentionOracle) disturb(f Fault, n *node) {
 	w.logf("broker %d is odd: %v, clock off by %s", n.id, a.static, n.skew)
 }
 
-// checkStart checks the first half of the rule, on every replica.
+// checkStart checks the first part of the invariant, on every replica.
 func (a *retentionOracle) checkStart(r *replica, before int64) {
 	for offset := before; offset < r.log.Start(); offset++ {
 		x, _ := r.at(offset)
@@ -89,8 +92,8 @@ func (a *retentionOracle) checkStart(r *replica, before int64) {
 	}
 }
 
-// awaitConvergence checks the second half, once nobody writes any more. A broker whose clock is behind
-// would not delete, so that clock is corrected.
+// awaitConvergence checks the second part, once the producers have stopped. A broker whose clock is
+// behind would not delete, so that clock is corrected first.
 func (a *retentionOracle) awaitConvergence() {
 	if a.misconfigured != nil {
 		a.misconfigured.skew = max(0, a.misconfigured.skew)
@@ -103,7 +106,7 @@ func (a *retentionOracle) awaitConvergence() {
 	})
 }
 
-// expiryDriver is the shell around a broker's expiry.State.
+// expiryDriver connects a broker's expiry.State to the simulated network and clock.
 type expiryDriver struct {
 	*expiry.State
 	n      *node
@@ -124,7 +127,7 @@ func (g *expiryDriver) read() expiry.ClockReading {
 	return expiry.ClockReading{Wall: g.n.wall(), Uptime: g.n.mono()}
 }
 
-// stamp is the clock by which a broker dates its logs, like expiryservice.Service.Timestamp.
+// stamp returns the time with which a broker dates its logs, like expiryservice.Service.Timestamp.
 func (n *node) stamp() time.Time {
 	if g := n.expiryDriver; g != nil {
 		return g.Timestamp(g.read())
@@ -147,7 +150,7 @@ func (g *expiryDriver) track() {
 	g.UpdateMembers(c)
 }
 
-// round calls the other brokers, and applies retention.
+// round exchanges messages with the other brokers, and applies retention.
 func (g *expiryDriver) round() {
 	n, sent := g.n, g.read()
 	g.track()

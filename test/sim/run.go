@@ -15,7 +15,7 @@ import (
 // Result is the outcome of a run.
 type Result struct {
 	Options           Options
-	Err               error // the first broken invariant, nil when all held
+	Err               error // the first violated invariant; nil if all held
 	Trace             uint64
 	Events            int64
 	Faults            int64
@@ -28,13 +28,13 @@ type Result struct {
 	JournalReplays    int64         // of journals
 	CompactionPasses  int64         // of compaction
 	Rebuilds          int64         // of followers that had missed tombstones or markers
-	Rewinds           int64         // of copies whose source had lost records
-	KeyComparisons    int64         // of the keys of a copy with its source's
+	Rewinds           int64         // of mirror partitions whose source had lost records
+	KeyComparisons    int64         // between a mirror partition and its source
 	ArchiveCounts
 	HandoverCounts
 }
 
-// Run runs one simulation. It writes a trace to say, which may be nil.
+// Run runs one simulation. It writes a trace to traceOut, which may be nil.
 func Run(o Options, traceOut io.Writer) Result {
 	w := newWorld(o, traceOut)
 	w.begin()
@@ -106,7 +106,7 @@ func newWorld(o Options, traceOut io.Writer) *World {
 	return w
 }
 
-// begin starts the brokers, makes the topics, and lets clients and faults loose.
+// begin starts the brokers, creates the topics, and starts the clients and the faults.
 func (w *World) begin() {
 	for _, n := range w.nodes {
 		n.start()
@@ -186,8 +186,8 @@ func (w *World) createTopic(name string, o TopicOptions) {
 	w.proposeCommand(c)
 }
 
-// assignReplicas draws the replicas of a partition. With racks, the brokers lead in turn, and followers in
-// unused racks come first.
+// assignReplicas picks the replicas of a partition at random. With racks, the brokers lead in turn,
+// and followers in unused racks are preferred.
 func (w *World) assignReplicas(partition, replicas int) (ids []metadata.BrokerID) {
 	order := w.rng.Perm(len(w.nodes))
 	if w.o.Racks != "" {
@@ -204,7 +204,7 @@ func (w *World) assignReplicas(partition, replicas int) (ids []metadata.BrokerID
 	return ids
 }
 
-// proposeCommand has some broker propose a command, and retries until the outcome is known.
+// proposeCommand makes a random broker propose a command, and retries until the outcome is known.
 func (w *World) proposeCommand(c metadata.Command) {
 	n := w.nodes[w.rng.IntN(len(w.nodes))]
 	if !n.up {
@@ -282,7 +282,7 @@ func (w *World) watchResynced() {
 	w.after(100*time.Millisecond, w.watchResynced)
 }
 
-// heal ends all faults and starts what is down.
+// heal ends all faults, and starts or resumes all brokers.
 func (w *World) heal() {
 	w.logf("all is healed")
 	w.healed = true
@@ -298,7 +298,8 @@ func (w *World) heal() {
 	}
 }
 
-// awaitConvergence demands progress: leaders, full ISRs, producers that are answered, replicas that have caught up.
+// awaitConvergence requires progress: every partition has a leader and a full ISR, all producers
+// get responses, and all replicas catch up.
 func (w *World) awaitConvergence() {
 	w.after(3*time.Second, w.runOperator)
 	w.await(60*time.Second, "leaders and in-sync sets", w.inSync)
@@ -332,7 +333,8 @@ func (w *World) awaitConvergence() {
 	}
 }
 
-// endTransactions demands one more commit. The coordinator must then end what the producers leave open.
+// endTransactions requires one more commit. The coordinator must then end the transactions that the
+// producers leave open.
 func (w *World) endTransactions() {
 	before := w.commitCount
 	w.await(20*time.Second, "a committed transaction", func() bool { return w.commitCount > before || w.o.TxnProducers == 0 })
@@ -408,7 +410,7 @@ func (w *World) traceStuckState() {
 	}
 }
 
-// checkFinalState reads all logs from their disks and gives the history to package check.
+// checkFinalState reads all logs from their disks, and passes the history to package check.
 func (w *World) checkFinalState() {
 	h, _ := w.recorder.History()
 	h.End = w.now
@@ -438,7 +440,7 @@ func (w *World) checkFinalState() {
 		}
 		w.checkKeyValueViews(p, replicas)
 	}
-	// Ignore the observations of partitions with an excused data loss.
+	// Ignore the observations of partitions with an allowed data loss.
 	h.Reads = slices.DeleteFunc(h.Reads, func(x check.Read) bool { return lossy[x.Partition] })
 	h.Observations = slices.DeleteFunc(h.Observations, func(x check.Observation) bool { return lossy[x.Partition] })
 	found := check.Durability(h, check.DurabilityOptions{MayLose: func(x check.Write) bool {

@@ -27,7 +27,7 @@ func scenario(t *testing.T, n int, draw func(seed uint64) Options) (sum Result) 
 	return runAll(t, all)
 }
 
-// powerLossOptions makes worlds of one broker or three in which power cuts follow each other closely.
+// powerLossOptions returns worlds of one or three brokers with frequent power losses.
 func powerLossOptions(seed uint64) Options {
 	o := RandomOptions(seed).WithOnlyFaults(PowerLossAll, PowerLoss, DelayedSync, RaftElection)
 	o.TxnProducers, o.Producers, o.Consumers, o.PowerLossAfterTxn = 3, 0, 0, 0.1
@@ -38,15 +38,15 @@ func powerLossOptions(seed uint64) Options {
 	return o
 }
 
-// TestTransactionsSurvivePowerLoss: a transaction whose marker is lost keeps its outcome, and ends.
+// A transaction whose marker is lost keeps its outcome, and ends.
 func TestTransactionsSurvivePowerLoss(t *testing.T) {
 	if sum := scenario(t, 80, powerLossOptions); sum.MarkerRewrites == 0 {
 		t.Error("no marker was lost and written again")
 	}
 }
 
-// TestPipelinedTransactionsSurviveFaults: one that begins with the completion of the last is a transaction
-// like any other, also when leaders change and the power fails.
+// A transaction that begins in the same metadata log entry that completes the previous one behaves
+// like any other, even with leader changes and power losses.
 func TestPipelinedTransactionsSurviveFaults(t *testing.T) {
 	sum := scenario(t, 20, func(seed uint64) Options {
 		o := RandomOptions(seed).WithOnlyFaults(PowerLossAll, KillLeader, Isolate, RaftElection)
@@ -58,7 +58,7 @@ func TestPipelinedTransactionsSurviveFaults(t *testing.T) {
 	}
 }
 
-// TestCompactedTransactionsSurvivePowerLoss: compaction removes nothing that a lost marker needs.
+// Compaction removes nothing that is needed to rewrite a lost marker.
 func TestCompactedTransactionsSurvivePowerLoss(t *testing.T) {
 	draw := func(seed uint64) Options {
 		o := powerLossOptions(seed)
@@ -74,7 +74,7 @@ func TestCompactedTransactionsSurvivePowerLoss(t *testing.T) {
 	}
 }
 
-// TestCompactionDoesNotRelyOnUnsyncedMarkers: the cleaner runs while the markers that it sees are not synced.
+// The cleaner runs while the markers that it sees are not synced.
 func TestCompactionDoesNotRelyOnUnsyncedMarkers(t *testing.T) {
 	scenario(t, 40, func(seed uint64) Options {
 		o := powerLossOptions(seed).WithOnlyFaults(DelayedSync, DelayedSync, PowerLossAll)
@@ -84,7 +84,7 @@ func TestCompactionDoesNotRelyOnUnsyncedMarkers(t *testing.T) {
 	})
 }
 
-// TestTxnOutcomeIsKeptUntilFollowersSyncMarker: a decision is kept until the followers have synced its marker too.
+// A transaction's outcome is kept until the followers have synced its marker too.
 func TestTxnOutcomeIsKeptUntilFollowersSyncMarker(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
 		o := RandomOptions(seed).WithOnlyFaults(OnlyLeaderSyncs)
@@ -93,7 +93,7 @@ func TestTxnOutcomeIsKeptUntilFollowersSyncMarker(t *testing.T) {
 	})
 }
 
-// TestReassignmentKeepsSyncedRecords: a new replica has old records and markers on its disk before it counts.
+// A new replica has synced the old records and markers before it joins the ISR.
 func TestReassignmentKeepsSyncedRecords(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
 		o := RandomOptions(seed).WithOnlyFaults(Reassign, Reassign, PowerLossAll, DelayedSync)
@@ -103,7 +103,8 @@ func TestReassignmentKeepsSyncedRecords(t *testing.T) {
 	})
 }
 
-// longOutageOptions makes worlds with one compacted partition. Of five brokers, a quorum outlasts two replicas.
+// longOutageOptions returns worlds with one compacted partition. They have five brokers, so that
+// the quorum survives the loss of two replicas.
 func longOutageOptions(seed uint64, faults ...Fault) Options {
 	o := RandomOptions(seed).WithOnlyFaults(faults...)
 	o.Brokers, o.Topics = 5, []TopicOptions{{Partitions: 1, Replicas: 3, MinInsync: 1, Compact: true}}
@@ -113,8 +114,8 @@ func longOutageOptions(seed uint64, faults ...Fault) Options {
 	return o
 }
 
-// TestReplicaThatMissedTombstonesConverges: a replica that has missed tombstones or markers ends with the same table,
-// also if it copies slowly and the leader changes meanwhile.
+// A replica that has missed tombstones or markers ends up with the same key-value view, even if it
+// catches up slowly and the leader changes meanwhile.
 func TestReplicaThatMissedTombstonesConverges(t *testing.T) {
 	sum := scenario(t, 30, func(seed uint64) Options {
 		o := longOutageOptions(seed, LongOutage, LongOutage, KillLeader)
@@ -126,8 +127,9 @@ func TestReplicaThatMissedTombstonesConverges(t *testing.T) {
 	}
 }
 
-// TestMissedTombstonesAreDetectedAcrossLeaderChanges: what a log has lost to compaction is known after a start, and to its
-// copies. In every third world nothing expires, and only the leader epochs show a stale tail.
+// The record of what compaction has removed from a log survives a restart, and is inherited by
+// replicas that are rebuilt from that log. In every third world nothing expires, and only the
+// leader epochs reveal a stale tail.
 func TestMissedTombstonesAreDetectedAcrossLeaderChanges(t *testing.T) {
 	scenario(t, 30, func(seed uint64) Options {
 		o := longOutageOptions(seed, StaleTailReturns)
@@ -139,7 +141,8 @@ func TestMissedTombstonesAreDetectedAcrossLeaderChanges(t *testing.T) {
 	})
 }
 
-// TestCompactedFollowerRecoversAfterTruncation: a follower gets back what it had dropped for records that are lost.
+// A follower gets back the records that it had compacted away, if the records that superseded them
+// are lost.
 func TestCompactedFollowerRecoversAfterTruncation(t *testing.T) {
 	scenario(t, 10, func(seed uint64) Options {
 		o := longOutageOptions(seed, OnlyFollowersSync)
@@ -148,8 +151,8 @@ func TestCompactedFollowerRecoversAfterTruncation(t *testing.T) {
 	})
 }
 
-// TestHandoverLosesNoRecordWithAcks1: a planned leader change loses no record with acks=1, and writes continue after a
-// crash of the leader, the successor or the proposing broker.
+// A planned leader change loses no record with acks=1, and writes continue after a crash of the
+// leader, the successor or the proposing broker.
 func TestHandoverLosesNoRecordWithAcks1(t *testing.T) {
 	for _, f := range []Fault{PlannedLeaderChange, KillOldLeader, KillSuccessor, KillProposer} {
 		t.Run(string(f), func(t *testing.T) {

@@ -21,7 +21,7 @@ var (
 	one   = flag.Uint64("seed", 0, "run this seed alone and tell what happens")
 )
 
-// regressions are seeds that found something once, in the product or in the simulator.
+// regressions are seeds that once found a bug in the product or in the simulator.
 var regressions = []uint64{
 	8, 14, 31, 42, 60, 73, 91, 272, 314, 1959, 3000205, 6000327, 7000012, 7000296, 7000372, 7000448, 7002080,
 	8000149, 10000062, 24000465, 25000070, 26000731, 27000300, 64000476, 128000230, 128000379,
@@ -35,9 +35,9 @@ func randomOptionsWithDurability(seed uint64) Options {
 	return o
 }
 
-// TestSimulation runs many seeds, and a part as many with transactions, compaction, both,
-// a source, a store, a journal and racks. A failure names its seed:
-// go test ./test/sim -run TestSimulation -seed=N tells all.
+// TestSimulation runs many seeds, and a fraction as many with each of these features: transactions,
+// compaction, both, a mirror, an object store, a journal and racks. A failure names its seed, and
+// `go test ./test/sim -run TestSimulation -seed=N` prints the full trace.
 func TestSimulation(t *testing.T) {
 	if *one != 0 {
 		r := Run(randomOptionsWithDurability(*one), os.Stdout)
@@ -56,7 +56,7 @@ func TestSimulation(t *testing.T) {
 	}
 	for _, features := range []uint64{TransactionSeeds, CompactionSeeds, TransactionSeeds + CompactionSeeds} {
 		for i := range n / 5 {
-			if *first < TransactionSeeds { // a higher one has chosen its features
+			if *first < TransactionSeeds { // a higher seed selects its own features
 				all = append(all, features+*first+uint64(i))
 			}
 		}
@@ -87,7 +87,7 @@ func TestSimulation(t *testing.T) {
 	t.Logf("archives: %+v", sum.ArchiveCounts)
 }
 
-// runAll runs worlds on all processors; each world by itself is on one goroutine.
+// runAll runs worlds in parallel on all processors. Each world uses one goroutine.
 func runAll(t *testing.T, all []Options) (sum Result) {
 	var mu sync.Mutex
 	var next, broken atomic.Int64
@@ -104,7 +104,7 @@ func runAll(t *testing.T, all []Options) (sum Result) {
 					broken.Add(1)
 					t.Errorf("seed %d: %v\n%s", all[i].Seed, r.Err, r.Options)
 				}
-				if i%100 == 0 { // a seed replays bit for bit
+				if i%100 == 0 { // checks that a seed replays exactly
 					if again := Run(all[i], io.Discard); again.Trace != r.Trace {
 						t.Errorf("seed %d: two runs have traces %x and %x", all[i].Seed, r.Trace, again.Trace)
 					}
@@ -156,7 +156,7 @@ func withEachDurability(o Options) []Options {
 	return []Options{o, synced}
 }
 
-// runBiased runs worlds in which a few faults happen again and again.
+// runBiased runs worlds in which a few faults happen repeatedly.
 func runBiased(t *testing.T, n int, change func(Options) Options) {
 	t.Helper()
 	testkit.Slow(t)
@@ -174,8 +174,8 @@ func runBiased(t *testing.T, n int, change func(Options) Options) {
 	}
 }
 
-// TestLeaderCrashDuringISRChangeLosesNoRecord: members of a set that is proposed or committed count for the high watermark
-// although the leader has not heard of it yet.
+// The members of a proposed or committed ISR count for the high watermark, even if the leader has
+// not learned of the commit yet.
 func TestLeaderCrashDuringISRChangeLosesNoRecord(t *testing.T) {
 	runBiased(t, 40, func(o Options) Options {
 		o = o.WithOnlyFaults(FalseFencing)
@@ -184,7 +184,7 @@ func TestLeaderCrashDuringISRChangeLosesNoRecord(t *testing.T) {
 	})
 }
 
-// TestBrokerWithEmptyDiskIsNotTrusted: a broker with an empty disk is not taken for what it was before.
+// A broker with an empty disk is not assumed to have its former records.
 func TestBrokerWithEmptyDiskIsNotTrusted(t *testing.T) {
 	runBiased(t, 200, func(o Options) Options {
 		o = o.WithOnlyFaults(WipeDisk)
@@ -193,7 +193,7 @@ func TestBrokerWithEmptyDiskIsNotTrusted(t *testing.T) {
 	})
 }
 
-// TestLastReplicaStandingCommitsNothingAlone: what only the last of the in-sync set has is not committed.
+// Records that only the last member of the ISR has are not committed.
 func TestLastReplicaStandingCommitsNothingAlone(t *testing.T) {
 	runBiased(t, 40, func(o Options) Options {
 		o = o.WithOnlyFaults(LastReplicaFails)
@@ -202,7 +202,7 @@ func TestLastReplicaStandingCommitsNothingAlone(t *testing.T) {
 	})
 }
 
-// TestSyncedRecordsSurvivePowerLoss: with karst.durability=fsync nothing acknowledged is lost, whoever loses power.
+// With karst.durability=fsync, no acknowledged record is lost, whichever brokers lose power.
 func TestSyncedRecordsSurvivePowerLoss(t *testing.T) {
 	runBiased(t, 40, func(o Options) Options {
 		o = o.WithOnlyFaults(PowerLossAll, PowerLoss, PowerLoss, Isolate)
@@ -211,21 +211,22 @@ func TestSyncedRecordsSurvivePowerLoss(t *testing.T) {
 	})
 }
 
-// TestDeleteRecordsAdvancesLogStartOnAllReplicas: the log start moves on all replicas, and never past what is committed.
+// The log start advances on all replicas, and never past the committed records.
 func TestDeleteRecordsAdvancesLogStartOnAllReplicas(t *testing.T) {
 	runBiased(t, 40, func(o Options) Options { return o.WithOnlyFaults(Trim, Trim, Kill, Isolate, WipeDisk, PowerLoss) })
 }
 
-// TestCorruptReplicaLosesNoRecord: one damaged replica of three and kill -9 of all lose nothing, in whichever order brokers return.
+// One corrupt replica of three, together with kill -9 of all brokers, loses nothing, in whichever
+// order the brokers return.
 func TestCorruptReplicaLosesNoRecord(t *testing.T) {
 	runBiased(t, max(60, *seeds), func(o Options) Options {
 		o = o.WithOnlyFaults(CorruptReplica)
-		o.Brokers = 3 + 2*int(o.Seed%2) // of five, a quorum fences the sound replicas before they return
+		o.Brokers = 3 + 2*int(o.Seed%2) // with five, a quorum fences the intact replicas before they return
 		return o
 	})
 }
 
-// TestFailedSyncIsNotAcknowledgedAfterRestart: what a failed sync left in the page cache is not acknowledged after a restart.
+// Data that a failed sync left in the page cache is not acknowledged after a restart.
 func TestFailedSyncIsNotAcknowledgedAfterRestart(t *testing.T) {
 	runBiased(t, 40, func(o Options) Options {
 		o = o.WithOnlyFaults(FailedSync, FailedSync, PowerLossAll)
@@ -234,9 +235,8 @@ func TestFailedSyncIsNotAcknowledgedAfterRestart(t *testing.T) {
 	})
 }
 
-// TestStaleLeaderRewindsNoConsumer: a leader that was replaced without knowing sends no consumer back.
-//
-// An unconfirmed leader or coordinator never makes a client rewind.
+// An unconfirmed leader or coordinator never makes a client rewind. This test covers a leader that
+// does not know that it was replaced.
 func TestStaleLeaderRewindsNoConsumer(t *testing.T) {
 	runBiased(t, 20, func(o Options) Options {
 		o = o.WithOnlyFaults(DropInbound)
@@ -245,7 +245,7 @@ func TestStaleLeaderRewindsNoConsumer(t *testing.T) {
 	})
 }
 
-// TestStaleLeaderWithSmallISRRewindsNoConsumer: replicas outside a leader's ISR may form an ISR elsewhere.
+// Replicas outside a leader's ISR may form a new ISR without it.
 func TestStaleLeaderWithSmallISRRewindsNoConsumer(t *testing.T) {
 	runBiased(t, 10, func(o Options) Options {
 		o = o.WithOnlyFaults(StaleLeader)
@@ -255,13 +255,12 @@ func TestStaleLeaderWithSmallISRRewindsNoConsumer(t *testing.T) {
 	})
 }
 
-// TestDiskLossIsNeverSilent: no replica deletes a committed record, and no known loss goes untold.
+// No replica deletes a committed record, and every known loss is reported.
 func TestDiskLossIsNeverSilent(t *testing.T) {
 	runBiased(t, 150**more, func(o Options) Options { return o.WithDiskLoss() })
 }
 
-// TestEmptiedReplicaIsRebuilt: a replica that has deleted records on its own word is filled again, also if
-// it leads.
+// A replica that has deleted records on its own is refilled, even if it is the leader.
 func TestEmptiedReplicaIsRebuilt(t *testing.T) {
 	runBiased(t, 10**more, func(o Options) Options {
 		o = o.WithOnlyFaults(EmptiedReplica)
@@ -270,7 +269,7 @@ func TestEmptiedReplicaIsRebuilt(t *testing.T) {
 	})
 }
 
-// TestMisconfiguredBrokerDoesNotAffectRetention: one broker's defaults or clock neither delete a record early, nor keep it for ever.
+// One broker's defaults or clock neither delete a record early, nor keep it indefinitely.
 func TestMisconfiguredBrokerDoesNotAffectRetention(t *testing.T) {
 	runBiased(t, 20**more, Options.WithMisconfiguredBroker)
 }

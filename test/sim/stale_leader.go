@@ -10,8 +10,9 @@ import (
 // confirmWindow is how long a replaced leader may still count as confirmed.
 const confirmWindow = 2 * time.Second
 
-// confirm checks a leader's standing, and gets the controller's confirmation if it asks for one.
-// That is a barrier, which passes if the broker reaches the quorum and has applied all of its log.
+// confirm checks whether a leader is still confirmed, and gets the controller's confirmation if the
+// leader needs one. That confirmation is a barrier, which passes if the broker reaches the quorum
+// and has applied all of its log.
 func (r *replica) confirm() {
 	n, quorum := r.n, r.n.w.raft
 	if !r.leader.CheckLeadership(replication.LeaseState{}, n.mono()).NeedsController {
@@ -22,8 +23,8 @@ func (r *replica) confirm() {
 	}
 }
 
-// watchStaleLeaders plays a new group member that knows a committed offset and asks each replica
-// that considers itself the leader.
+// watchStaleLeaders simulates a new group member that knows a committed offset, and fetches from
+// each replica that considers itself the leader.
 func (w *World) watchStaleLeaders() {
 	if w.healed {
 		return
@@ -42,9 +43,10 @@ func (w *World) watchStaleLeaders() {
 	w.after(200*time.Millisecond, w.watchStaleLeaders)
 }
 
-// checkStale follows a replaced leader that lacks a committed offset. It must never call that offset
-// out of range, and must be unconfirmed one window later. A leader cannot know of replicas or a
-// min.insync.replicas that changed after it was cut off. In such worlds a follower may mislead it.
+// checkStale checks a replaced leader that is missing a committed offset. It must never report that
+// offset as out of range, and must be unconfirmed after confirmWindow. A leader cannot know of
+// replicas or a min.insync.replicas that changed after it was isolated, so in worlds with such
+// changes a follower's fetch may mislead it.
 func (w *World) checkStale(r *replica, committed int64) {
 	leader, asked := r.leader, r.n.mono()
 	mayMislead := slices.Contains(w.o.Faults, ChangeMinISR) || slices.Contains(w.o.Faults, Reassign)
@@ -59,8 +61,9 @@ func (w *World) checkStale(r *replica, committed int64) {
 	})
 }
 
-// makeLeaderStale shrinks the ISR of some leader by a crash, and then makes that leader deaf. The crashed
-// broker returns and joins the ISR of the next leader, of which the old one knows nothing.
+// makeLeaderStale shrinks the ISR of a random leader with a crash, and then drops that leader's
+// inbound traffic. The crashed broker returns and joins the ISR of the next leader, of which the
+// old one knows nothing.
 func (w injector) makeLeaderStale(other *node) {
 	leader := w.someLeader()
 	if leader == nil || leader == other || !other.up {

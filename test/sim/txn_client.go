@@ -14,7 +14,8 @@ import (
 )
 
 // txnProducer is one process with a transactional id. It writes a few batches, one at a time, and
-// commits or aborts. Now and then it outstays its timeout, dies, or is replaced while it still runs.
+// commits or aborts. Occasionally it exceeds its timeout, crashes, or is replaced while it is still
+// running.
 type txnProducer struct {
 	*client
 	id       string
@@ -28,14 +29,14 @@ type txnProducer struct {
 	replaced    bool         // another process has taken the id
 }
 
-// transaction is a transaction as its producer means it.
+// transaction is a transaction from its producer's point of view.
 type transaction struct {
 	by        *txnProducer
 	number    int
 	producer  txn.Producer
 	parts     []part
-	committed bool   // by the metadata log
-	decidedAt uint64 // the index of that
+	committed bool   // according to the metadata log
+	decidedAt uint64 // the index of that entry
 }
 
 func (x *transaction) String() string {
@@ -46,8 +47,9 @@ func (x *transaction) String() string {
 		x.number, x.by.id, x.producer, x.by.bumps, x.committed)
 }
 
-// superseded reports whether the producer has begun another transaction in the same epoch. The old
-// protocol takes a late request for a part of that one, as in Kafka, so the network drops it.
+// superseded reports whether the producer has begun another transaction in the same epoch. As in
+// Kafka, the old protocol would treat a late request as a part of that transaction, so the
+// simulated network drops the request.
 func (x *transaction) superseded() bool {
 	return !x.by.bumps && x.by.open != x && x.by.open.producer == x.producer
 }
@@ -64,7 +66,7 @@ func (w *World) startTxnProducer(id string, bumps bool) {
 	p.init()
 }
 
-// next goes on after a pause, until the world stops its producers.
+// next runs a step after a random delay, until the world stops its producers.
 func (p *txnProducer) next(step func()) {
 	p.w.after(p.w.between(0, p.interval), func() {
 		if !p.w.stopping {
@@ -73,7 +75,7 @@ func (p *txnProducer) next(step func()) {
 	})
 }
 
-// callCoordinator sends a request to the coordinator until the answer is final.
+// callCoordinator retries a request to the coordinator until the response is final.
 func (p *txnProducer) callCoordinator(rule txnRule, done func(txn.Producer, error)) {
 	if p.coordinator == nil {
 		p.coordinator = p.w.nodes[p.w.rng.IntN(len(p.w.nodes))]
@@ -243,7 +245,7 @@ func (p *txnProducer) send(to part, writes []check.Write, since time.Duration) {
 	}, func() { onResponse(-1, errTimeout) })
 }
 
-// end commits or aborts. The answer must agree with the metadata log.
+// end commits or aborts. The response must agree with the metadata log.
 func (p *txnProducer) end(commit bool) {
 	w, x := p.w, p.open
 	q := txn.EndRequest{Producer: x.producer, Commit: commit, BumpEpoch: p.bumps}
@@ -259,7 +261,7 @@ func (p *txnProducer) end(commit bool) {
 		}
 		return d, err
 	}, func(next txn.Producer, err error) {
-		w.newestImage() // notes the decisions
+		w.newestImage() // updates the transaction outcomes
 		onResponse()
 		w.logf("end of %s: %v", x, err)
 		switch {

@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// txnDriver is the shell around package txn on one broker: what txn/coordinator is in the product.
-// It carries messages, waits and retries, and leaves the decisions to that package.
+// txnDriver runs package txn on one broker, like txn/coordinator in the product. It sends messages,
+// waits and retries, and leaves the decisions to package txn.
 type txnDriver struct{ *node }
 
 func (n *node) txns() txnDriver { return txnDriver{n} }
@@ -67,7 +67,8 @@ func (n txnDriver) decideAndApply(id string, rule txnRule, done func(txn.Produce
 	decide()
 }
 
-// catchUp calls then once the image is not older than the call; never, if the quorum does not answer.
+// catchUp calls then once the image is at least as new as the call. It never does if the quorum
+// does not respond.
 func (n txnDriver) catchUp(then func()) {
 	n.proposeOne(metadata.SyncTxns{}, func(err error) {
 		if err == nil {
@@ -83,7 +84,8 @@ func (n *node) proposeOne(c metadata.Command, done func(error)) {
 	})
 }
 
-// maintainTxns aborts the transactions that have timed out, expires ids, and completes what is decided.
+// maintainTxns aborts the transactions that have timed out, expires transactional ids, and
+// completes the decided transactions.
 func (b *activeController) maintainTxns() {
 	n, rules := b.n.txns(), b.n.w.o.TxnRules
 	now := n.wall().UnixMilli()
@@ -107,8 +109,8 @@ func (n txnDriver) completeAll() {
 	}
 }
 
-// complete asks for the markers of a decided transaction, and completes it if all are committed.
-// Otherwise a later sweep asks again, so duplicate and late requests are common.
+// complete requests the markers of a decided transaction, and completes it if all are committed.
+// Otherwise maintainTxns requests them again later, so duplicate and late requests are common.
 func (b *activeController) complete(t *metadata.Txn) {
 	n, term, missing := b.n.txns(), b.n.leadTerm, slices.Clone(t.Partitions)
 	marked := func(at metadata.TxnPartition) {
@@ -152,7 +154,8 @@ func (b *activeController) proposeCompletion(t *metadata.Txn) {
 	})
 }
 
-// offerNext hands an addition that has to wait to the coordinator's completion.
+// offerNext passes a request to add partitions, which has to wait for the previous transaction, to
+// the coordinator. The coordinator proposes it together with that transaction's completion.
 func (n txnDriver) offerNext(id string, q txn.AddRequest) {
 	to := n.raftLeader
 	if to == nil {
@@ -166,7 +169,8 @@ func (n txnDriver) offerNext(id string, q txn.AddRequest) {
 	})
 }
 
-// call runs do on another broker, with a way to answer. Either message may be lost.
+// call runs do on another broker, and passes it a function to respond with. Either message may be
+// lost.
 func (n txnDriver) call(to *node, do func(reply func(func()))) {
 	runID := n.runID
 	n.w.net.request(n.conn(to, toControl), func() {

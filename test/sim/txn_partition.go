@@ -159,7 +159,8 @@ func (n txnDriver) writeMarker(l txn.ProducerView, d metadata.TxnDecision, term 
 	})
 }
 
-// releaseOutcomes releases the decisions whose markers are synced, and writes lost markers on a current image.
+// releaseOutcomes releases the transaction outcomes whose markers are synced, and rewrites lost
+// markers once the image is current.
 func (n txnDriver) releaseOutcomes() {
 	round := func() []txn.ProducerView {
 		lost, releases := n.keeper.RunPass(metadata.UnsyncedTxnsOf(n.image), n)

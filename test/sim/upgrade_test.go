@@ -101,9 +101,9 @@ func TestMixedMinISRDefaultsLoseNoRecordSilently(t *testing.T) {
 	}
 }
 
-// A leader is alone in the ISR, while LastKnown still names the replicas that restarted without proof. With
-// the old default it commits records. It then loses its disk, and a controller of either release
-// elects another replica.
+// A leader is alone in the ISR, while LastKnown still names the replicas that restarted with
+// unverified logs. With the old default it commits records. It then loses its disk, and a
+// controller of either release elects another replica.
 func TestLossOfALoneLeaderIsReportedAcrossAnUpgrade(t *testing.T) {
 	for _, c := range []struct{ leaderIsOld, controllerIsOld bool }{{true, false}, {false, true}, {false, false}} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {

@@ -1,18 +1,26 @@
-// Package sim runs a cluster in one goroutine under a seed: the real metadata machine, controller, partition machines and
-// logs, on disks in memory, over a network, a clock and a Raft that are models. Brokers crash, pause, lose power and disks;
-// links are cut, slow, reset; clients retry as real ones do. After every step the invariants of replication are checked,
-// and in the end the network heals and progress is required.
+// Package sim is a deterministic simulator of a cluster. It runs the real metadata state machine,
+// controller, replication state machines and logs in one goroutine. The disks are in memory, and
+// the network, the clock and Raft are models.
 //
-// Some worlds also run transactions (package txn) and the real compactor. In the end each replica
-// must give the same table at read_committed; read_committed.go says what a fault may take from it.
-// In others the topics are copies of a source (mirror_source.go); mirror_oracle.go has their invariants.
-// Others have a store, and tier or back up their topics; archive_oracle.go has theirs.
-// Worlds with racks also choose their voters and find impaired brokers (impairment.go).
-// Where disks come back empty, older or repaired, faults_disk_loss.go has the only rule.
-// Where one broker has other defaults or a wrong clock, retention.go says what may expire.
-// handover.go has the planned leader changes that must keep records with acks=1.
+// A World is one simulated run, which is generated from a seed. Brokers crash, pause, and lose
+// power or disks. Links are cut, slowed down or reset, and clients retry as real ones do. The
+// replication invariants are checked after every step (oracle.go). In the end all faults are
+// healed, and the cluster must make progress.
 //
-// Nothing here knows the real time or starts a goroutine, so a seed replays bit for bit.
+// Some worlds have more features:
+//
+//   - Transactions (package txn) and the real compactor. In the end, each replica must have the
+//     same key-value view with read_committed. read_committed.go defines what a fault may lose.
+//   - Mirror topics with a simulated source (mirror_source.go). mirror_oracle.go has their
+//     invariants.
+//   - An object store for tiering and backups. archive_oracle.go has its invariants.
+//   - Racks, with the choice of voters and the detection of impaired brokers (impairment.go).
+//   - Disks that return empty, older or repaired. faults_disk_loss.go has the only invariant of
+//     such worlds.
+//   - One broker with other defaults or a wrong clock. retention.go defines what may expire.
+//   - Planned leader changes, which must keep records with acks=1 (handover.go).
+//
+// The simulator never reads the real time or starts a goroutine, so a seed replays exactly.
 package sim
 
 import (
@@ -29,7 +37,7 @@ import (
 
 // World is one simulated run.
 type World struct {
-	fetches   int64 // requests of followers so far; it numbers their runs too
+	fetches   int64 // followers' requests so far; also the id of the latest
 	o         Options
 	rng       *rand.Rand
 	now       time.Duration // since the world began
@@ -50,7 +58,7 @@ type World struct {
 	images        []*metadata.Image // by index of the quorum's log
 	oracles       map[part]*partitionOracle
 	topics        []uuid.UUID    // that clients use, or used
-	parts         []part         // keys of truths, in the order of their making
+	parts         []part         // the keys of oracles, in the order of creation
 	losableValues map[int64]bool // values whose loss was unavoidable
 
 	transactions     map[int64]*transaction               // by the values that were written in them
@@ -61,20 +69,20 @@ type World struct {
 	markerRewrites   int64 // of lost markers
 	journalReplays   int64 // of journals
 	compactionPasses int64 // of compaction
-	rebuilds         int64 // of followers that had missed removals
+	rebuilds         int64 // of followers that had missed tombstones or markers
 
 	defaults             map[uuid.UUID]brokerDefault // by incarnation
-	mirrors              map[part]*mirrorOracle      // in a world with a source
+	mirrors              map[part]*mirrorOracle      // in a world with mirror topics
 	rewinds, comparisons int64
 	store                *store // nil without one
 
-	diskLossOracle    *diskLossOracle // in a world whose disks come back worse
+	diskLossOracle    *diskLossOracle // nil unless Options.DiskLoss is set
 	diskFaultInjected bool
-	retentionOracle   *retentionOracle // in a world with an odd broker
+	retentionOracle   *retentionOracle // in a world with a misconfigured broker
 
 	handovers HandoverCounts
 
-	impairmentChanges int64                            // how often a controller has changed its mind on what is impaired
+	impairmentChanges int64                            // how often a controller has changed the set of impairments
 	onAck             func(p part, took time.Duration) // may be nil
 
 	clients     int
@@ -83,11 +91,11 @@ type World struct {
 	ackCount    int64
 	faults      int64
 	healed      bool
-	stopping    bool  // transactional producers vanish, whatever they have open
-	failure     error // the first broken invariant
+	stopping    bool  // transactional producers stop without ending their transactions
+	failure     error // the first violated invariant
 }
 
-// startTime is what wall clocks show when a world begins.
+// startTime is the wall-clock time at which a world begins.
 var startTime = time.UnixMilli(1_700_000_000_000)
 
 type event struct {
@@ -118,7 +126,7 @@ func (w *World) after(d time.Duration, do func()) {
 	heap.Push(&w.queue, event{w.now + max(d, 0), w.seq, do})
 }
 
-// run does what is due until that time, or until an invariant breaks.
+// run processes the events up to that time, or until an invariant is violated.
 func (w *World) run(until time.Duration) {
 	for len(w.queue) > 0 && w.failure == nil && w.queue[0].at <= until {
 		e := heap.Pop(&w.queue).(event)
@@ -130,7 +138,7 @@ func (w *World) run(until time.Duration) {
 	w.now = max(w.now, until)
 }
 
-// hashIntoTrace takes numbers into the trace: two runs of a seed must have the same.
+// hashIntoTrace adds numbers to the trace hash, which must be equal for two runs of a seed.
 func (w *World) hashIntoTrace(ns ...uint64) {
 	h := w.traceHash
 	for _, n := range ns {
@@ -147,7 +155,7 @@ func (w *World) logf(format string, args ...any) {
 	}
 }
 
-// fail ends the run: an invariant is broken. The first one counts.
+// fail ends the run because an invariant is violated. Only the first failure is kept.
 func (w *World) fail(format string, args ...any) {
 	if w.failure == nil {
 		w.failure = fmt.Errorf(format, args...)
@@ -155,7 +163,7 @@ func (w *World) fail(format string, args ...any) {
 	}
 }
 
-// between draws a duration.
+// between returns a random duration in [least, most).
 func (w *World) between(least, most time.Duration) time.Duration {
 	if most <= least {
 		return least

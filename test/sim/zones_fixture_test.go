@@ -15,8 +15,9 @@ import (
 
 var traceZones = flag.Bool("tell", false, "tell what happens in the worlds with zones")
 
-// zones is a world whose only faults are those of its test, and whose progress is judged while they
-// last. replica.lag.time.max.ms has its default, so it heals nothing in time.
+// zones is a world that has only the faults that its test injects, and whose progress is checked
+// during those faults. replica.lag.time.max.ms has its default, so it is too long to resolve any of
+// them in time.
 type zones struct {
 	*World
 	t    *testing.T
@@ -130,7 +131,7 @@ func (z *zones) stalled(span time.Duration) []part {
 	})
 }
 
-// requireWritesWithin demands that all partitions that can be written are written again after the bound.
+// requireWritesWithin requires that, after the bound, all writable partitions accept writes again.
 func (z *zones) requireWritesWithin(bound time.Duration, excused func(part) bool) {
 	z.t.Helper()
 	z.wait(bound)
@@ -141,8 +142,8 @@ func (z *zones) requireWritesWithin(bound time.Duration, excused func(part) bool
 	}
 }
 
-// requireStable demands that for a span no controller, leader or working ISR changes, and no writer
-// stalls anew.
+// requireStable requires that for a span no controller, leader or working ISR changes, and no
+// further producer stalls.
 func (z *zones) requireStable(span time.Duration) {
 	z.t.Helper()
 	term, stalled, before := z.raft.term, z.stalled(2*time.Second), map[part]*metadata.Partition{}
@@ -160,7 +161,7 @@ func (z *zones) requireStable(span time.Duration) {
 	}
 }
 
-// recover ends the faults, and waits until everything is as before them.
+// recover ends the faults, and waits until the cluster is back in its original state.
 func (z *zones) recover() {
 	z.t.Helper()
 	z.heal()

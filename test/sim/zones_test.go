@@ -15,14 +15,16 @@ const (
 	cutBound  = 10 * time.Second
 	// settleTime lets leaderships return to preferred brokers that were fenced for a moment.
 	settleTime = 15 * time.Second
-	// restTime outlasts replica.lag.time.max.ms and the first waits before a broker is taken back.
+	// restTime is longer than replica.lag.time.max.ms, and than the first probations of an impaired
+	// broker.
 	restTime = 25 * time.Second
 )
 
-// Each of the three links works, loses the packets of one direction or both, or admits no
-// connections in one direction. That makes 216 patterns, and the controller has each place in each.
+// Writes resume after partial network failures, and leaders then stay stable.
 //
-// Writes resume under partial cuts, and leaders then stay.
+// Each of the three links works, loses the packets of one direction or both, or admits no
+// connections in one direction. That makes 216 patterns, which cover every position of the
+// controller.
 func TestZonesWritesResumeAfterEveryLinkFailurePattern(t *testing.T) {
 	for pattern := range 6 * 6 * 6 {
 		if testing.Short() && pattern%13 != 4 {
@@ -101,8 +103,9 @@ func (z *zones) breakSomeLinks() {
 	}
 }
 
-// unreachableFromController is the pattern that does not heal. There is one controller, and a partition
-// needs it to reach its replicas. It excuses only a controller that no neighbouring voter betters.
+// unreachableFromController reports whether p is in the one failure pattern that does not heal: the
+// only controller has to reach the partition's replicas, and cannot. That is allowed only if no
+// voter that the controller can reach would be a better controller.
 func (z *zones) unreachableFromController(p part) bool {
 	c := z.raft.leader
 	reach := func(a *node) int {
@@ -116,7 +119,8 @@ func (z *zones) unreachableFromController(p part) bool {
 	return excused
 }
 
-// The first five brokers found the quorum. Each absence is long enough for voters to be replaced.
+// The first five brokers bootstrap the quorum. Each outage is long enough for voters to be
+// replaced.
 func TestZonesSuccessiveOutagesAreTolerated(t *testing.T) {
 	testkit.Slow(t)
 	for i, racks := range []string{"abc", "aaabbbccc", "aaaabc"} {
@@ -181,7 +185,7 @@ func (z *zones) slowDown(cause impairment.Cause, which func(*node) bool) {
 	}
 }
 
-// The slow broker has left the ISRs, and must come back at once when another one fails.
+// The slow broker has left the ISRs, and must rejoin them immediately when another broker fails.
 func TestZonesSlowBrokerRejoinsISRWhenAnotherFails(t *testing.T) {
 	z := newZones(t, *first, "abc")
 	z.nodes[0].slowSync = 200 * time.Millisecond

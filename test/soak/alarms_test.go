@@ -17,43 +17,45 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// Alarms are doctor's warnings and critical findings, ERROR lines, and the shipped alerts. During
-// a fault any alarm may be true, so the judge has only three rules. A long fault is named
-// (long_faults_test.go), no alarm remains after healing, and no alarm tells of lost records.
+// Alarms are doctor's warnings and critical findings, ERROR log lines, and the shipped Prometheus
+// alerts. During a fault any alarm may be correct, so the checker has only three rules: a finding
+// identifies each long fault (long_faults_test.go), no alarm remains after the faults have ended,
+// and no alarm reports lost records.
 
 const lossFinding = "records-lost"
 
-// lossCounters are behind the alert KarstRecordsMayBeLost.
+// lossCounters are the metrics on which the alert KarstRecordsMayBeLost is based.
 var lossCounters = []string{"karst_cluster_unclean_elections_total", "karst_replica_committed_truncations_total"}
 
-// maxRuleWindow is the most that an alerting rule waits, or looks back.
+// maxRuleWindow is the longest `for` duration or range of a shortened alerting rule.
 const maxRuleWindow = 12 * time.Second
 
 type interval struct{ from, to time.Time }
 
-// monitor holds the product to claims 4 and 6 to 8.
+// monitor has the state for checking invariants 4 and 6 to 8.
 type monitor struct {
-	lossAlarmWindows  []interval // in which the main site may tell of lost records
-	unfixableFindings []string   // findings that have been refuted because they never go
+	lossAlarmWindows  []interval // in which the main site may report lost records
+	unfixableFindings []string   // already reported as violations, because they never resolve
 	lastError         time.Time
 	errorLine         string
 
 	countersReadAt time.Time          // when the counters were last read
 	counters       map[string]float64 // by process and metric
-	backups        map[string]bool    // that the store had after the last round
-	baseline       map[string]float64 // the largest figures of the brokers after the set-up
+	backups        map[string]bool    // those in the store after the last round
+	baseline       map[string]float64 // the brokers' largest metric values after the setup
 
 	canary          *app
-	canaryWrites    [probePartitions]time.Time // its last writes; the ledger's lock guards them
-	stallClockStart time.Time                  // the end of the last excuse for a stall
+	canaryWrites    [probePartitions]time.Time // its last writes; guarded by the model's lock
+	stallClockStart time.Time                  // when the last exemption for a stall ended
 
 	redeployedApp      *app
 	unsettledStep      string // the last step, until its round has settled
 	rejectionsBegan    time.Time
-	stopRejectedClient func() // nil unless the guest is being refused
+	stopRejectedClient func() // nil unless the guest's writes are being rejected
 }
 
-// checkLossAlarm judges an alarm about lost records that was raised within an interval.
+// checkLossAlarm checks whether an alarm about lost records was allowed in the interval in which it
+// was raised.
 func (w *world) checkLossAlarm(s *site, raised interval, alarm string) {
 	overlaps := func(i interval) bool { return raised.to.After(i.from) && raised.from.Before(i.to) }
 	if s != w.main || !slices.ContainsFunc(w.lossAlarmWindows, overlaps) {
@@ -61,7 +63,7 @@ func (w *world) checkLossAlarm(s *site, raised interval, alarm string) {
 	}
 }
 
-// checkBrokerLogs reads what the brokers have logged since the last time.
+// checkBrokerLogs checks the new lines of the brokers' logs for panics, errors and loss alarms.
 func (w *world) checkBrokerLogs() {
 	for _, b := range w.brokers() {
 		text := b.Log()
@@ -88,7 +90,8 @@ func (w *world) checkBrokerLogs() {
 	}
 }
 
-// awaitNoAlarms waits, with both sites and all applications at work, until no alarm of any kind remains.
+// awaitNoAlarms waits until no alarm of any kind remains, while both sites and all applications are
+// running.
 func (w *world) awaitNoAlarms() {
 	const silence = 10 * time.Second // without an ERROR line
 	if !w.mirrored {
@@ -106,7 +109,7 @@ func (w *world) awaitNoAlarms() {
 		}
 		if remains != nil {
 			w.logDetail(remains.Error())
-			w.makeHealthy(w.other) // a copy may find only now that it has missed a tombstone
+			w.makeHealthy(w.other) // a mirror may only now detect that it has missed a tombstone
 			w.sleepFor(time.Second)
 		}
 		return remains
@@ -119,22 +122,23 @@ func (w *world) awaitNoAlarms() {
 // ruleTimes finds the durations of alerting rules: how long they wait, and how far they look back.
 var ruleTimes = regexp.MustCompile(`(for: |\[|:)(\d+[smhd])\b`)
 
-// shortenAlertRules makes a rule's minute last two seconds.
+// shortenAlertRules scales each minute in the rules down to two seconds.
 func shortenAlertRules(rules string) string {
 	rules = strings.ReplaceAll(rules, "* 3600", "* 120")
 	return ruleTimes.ReplaceAllStringFunc(rules, func(found string) string {
 		m := ruleTimes.FindStringSubmatch(found)
 		d, _ := time.ParseDuration(strings.Replace(m[2], "1d", "24h", 1))
 		least := 6 * time.Second
-		if m[1] == ":" { // the step of a subquery, whose window needs several
+		if m[1] == ":" { // a subquery's step, of which its range needs several
 			least = time.Second
 		}
 		return fmt.Sprintf("%s%.0fs", m[1], min(max(least, d/30), maxRuleWindow).Seconds())
 	})
 }
 
-// startPrometheus evaluates the shipped alerts, if PROMETHEUS or the PATH has the program. Once
-// their windows are full, it returns what lists the labels of those that fire or are about to.
+// startPrometheus evaluates the shipped alerts, if the variable PROMETHEUS or the PATH has the
+// program. It waits until the rules' windows are full, and returns a function that lists the labels
+// of the firing and pending alerts.
 func (w *world) startPrometheus() (firing func() []map[string]string) {
 	program := os.Getenv("PROMETHEUS")
 	if program == "" {

@@ -10,15 +10,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// These applications do what surrounds every cluster, and must cause no message.
+// These applications generate the routine activity that every cluster sees. They must cause no
+// webhook message.
 
 const (
 	deployedGroup           = "billing"
 	deployments, portChecks = "deployments", "port checks"
 )
 
-// deploy runs a group of three consumers. It replaces them one by one, twice, which takes longer
-// than a problem must last to be told. The next session replaces all at once.
+// deploy runs a group of three consumers, and replaces them one by one, twice. That takes longer
+// than the notification delay. The next session replaces all of them together.
 func (s *session) deploy() {
 	const members, between = 3, 12 * time.Second
 	var running sync.WaitGroup
@@ -45,7 +46,8 @@ func (s *session) deploy() {
 	}
 }
 
-// runPortChecks connects and says nothing, as a load balancer does. Some of those end with a reset.
+// runPortChecks opens connections and sends nothing, like a load balancer's health check. Some of
+// the connections end with a reset.
 func (s *session) runPortChecks() {
 	dialer := net.Dialer{Timeout: time.Second}
 	for sleep(s.stopping, 2*time.Second) {

@@ -22,8 +22,8 @@ import (
 	"github.com/karstlog/karst/test/internal/check"
 )
 
-// These are the topics. The operator leaves the first three as they are, and is alone in writing
-// the notes, for which one replica in sync is enough.
+// These are the topics. The operator never changes the first three. Only the operator writes to
+// notes, which has min.insync.replicas=1.
 const (
 	payments, copies, jobs                 = "payments", "copies", "jobs"
 	notes                                  = "notes"
@@ -35,17 +35,18 @@ const (
 	writeInterval = 400 * time.Millisecond // between two writes of an application
 )
 
-// app is an application. It works in sessions, each with a new client, and is idle between them.
+// app is a client application. It works in sessions, each with a new client, and is idle between
+// them.
 type app struct {
 	name    string        // also of its group or transactional id
 	topics  []string      // that it uses
 	idle    float64       // the longest time between two sessions, in seconds
-	length  time.Duration // of a session; 0 draws it
+	length  time.Duration // of a session; 0 chooses a random length
 	session func(*session)
 
 	rng   *rand.Rand
 	begun bool
-	keys  int    // how many it has made up
+	keys  int    // the number of keys that it has generated
 	stop  func() // nil while it is stopped
 }
 
@@ -60,7 +61,7 @@ type session struct {
 	urls     []string
 	ports    []string        // all addresses of the seeds' brokers
 	stopping context.Context // ends when it should stop cleanly
-	ctx      context.Context // ends when it must give up
+	ctx      context.Context // ends when it must abort
 }
 
 func (w *world) newApps() {
@@ -161,7 +162,7 @@ func (s session) run(stopped context.Context) {
 	s.session(&s)
 }
 
-// clientOptions are those of a client that finds a new leader soon.
+// clientOptions returns the options of a client that finds a new leader quickly.
 func (w *world) clientOptions(ctx context.Context, seeds []string, auth scram.Auth, more ...kgo.Opt) []kgo.Opt {
 	return append([]kgo.Opt{
 		kgo.WithContext(ctx), kgo.SeedBrokers(seeds...), kgo.DialTLSConfig(w.tls()), kgo.DisableClientMetrics(),
@@ -197,8 +198,9 @@ func (s *session) transactional(more ...kgo.Opt) []kgo.Opt {
 	return s.options(append(more, kgo.TransactionalID(s.name), kgo.TransactionTimeout(5*time.Second))...)
 }
 
-// newWrite makes up a record for a topic, and enters it in the ledger before it is sent. Each
-// application has keys of its own. Most keys of the table are written once, and the others often.
+// newWrite generates a record for a topic, and adds it to the model before it is sent. Each
+// application has its own keys. In the topic "table", most keys are written once, and the others
+// often.
 func (s *session) newWrite(name string, outcome check.Outcome) *write {
 	w := &write{sent: time.Now(), timestamp: time.Now().Truncate(time.Millisecond), brokerTimestamp: name == webTopic}
 	key := s.rng.IntN(8)
@@ -228,7 +230,7 @@ func (s *session) newWrite(name string, outcome check.Outcome) *write {
 	return w
 }
 
-// record gives a tombstone its payload in a header.
+// record returns the record to produce. A tombstone carries its payload in a header.
 func (w *write) record() *kgo.Record {
 	r := &kgo.Record{Topic: w.Partition.Topic, Partition: w.Partition.Index, Key: []byte(w.key), Timestamp: w.timestamp}
 	r.Value = check.Payload(w.Value)
@@ -238,7 +240,7 @@ func (w *write) record() *kgo.Record {
 	return r
 }
 
-// send produces records at once, and notes their offsets.
+// send produces the records concurrently, and stores their offsets in the model.
 func (s *session) send(cl *kgo.Client, writes ...*write) error {
 	var records []*kgo.Record
 	for _, w := range writes {
@@ -250,7 +252,7 @@ func (s *session) send(cl *kgo.Client, writes ...*write) error {
 	s.w.Lock()
 	defer s.w.Unlock()
 	for i, w := range writes {
-		// A broker that has forgotten the producer may store a retry again.
+		// A broker on which the producer has expired may store a retry again.
 		w.Offset, w.Idempotent = records[i].Offset, time.Since(w.timestamp) < producerExpiry
 	}
 	return nil
@@ -269,7 +271,7 @@ func (s *session) writeRecords(cl *kgo.Client, name string, n int) error {
 	return err
 }
 
-// produce is ProduceSync that gives up with ctx, also on a record that is on its way.
+// produce is like ProduceSync, but returns when ctx ends, even if a record is in flight.
 func produce(ctx context.Context, cl *kgo.Client, records ...*kgo.Record) error {
 	outcomes := make(chan error, len(records))
 	for _, r := range records {
@@ -310,7 +312,8 @@ func (s *session) produce() {
 	}
 }
 
-// produceBursts sends bursts that fill several compressed batches, of which some are on their way at once.
+// produceBursts sends bursts that fill several compressed batches, some of which are in flight
+// concurrently.
 func (s *session) produceBursts() {
 	codec := pick(s.rng, kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression())
 	cl := newClient(append(s.options(), kgo.ProducerBatchCompression(codec), kgo.ProducerBatchMaxBytes(4096),
@@ -320,7 +323,8 @@ func (s *session) produceBursts() {
 	}
 }
 
-// produceAcrossExpiry writes again after the brokers have forgotten its producer.
+// produceAcrossExpiry writes, waits until its producer has expired on the brokers, and writes
+// again.
 func (s *session) produceAcrossExpiry() {
 	cl := newClient(s.options())
 	defer cl.Close()
@@ -329,7 +333,8 @@ func (s *session) produceAcrossExpiry() {
 	}
 }
 
-// writeCanaries writes to each partition of the probe's topic on its own, and notes when that has succeeded.
+// writeCanaries writes to each partition of the probe topic independently, and records the time of
+// each success.
 func (s *session) writeCanaries() {
 	cl := newClient(s.options())
 	defer cl.Close()
@@ -378,13 +383,13 @@ func (s *session) transact() {
 			writes = append(writes, s.newWrite(name, check.Failed))
 		}
 		ended, _ = s.commit(cl, writes, func(commit bool) (bool, error) {
-			sleep(s.stopping, writeInterval/2) // so that faults and steps find it open
+			sleep(s.stopping, writeInterval/2) // so that faults and steps occur while it is open
 			return commit, cl.EndTransaction(s.ctx, kgo.TransactionEndTry(commit))
 		})
 	}
 }
 
-// copyExactlyOnce copies the payments exactly once.
+// copyExactlyOnce copies the payments topic in a consume-transform-produce loop.
 func (s *session) copyExactlyOnce() {
 	options := s.transactional(kgo.ConsumerGroup(s.name), kgo.ConsumeTopics(payments))
 	group, err := kgo.NewGroupTransactSession(options...)
@@ -418,7 +423,8 @@ func (s *session) copyExactlyOnce() {
 	}
 }
 
-// beginOffsetChanges notes that the group is about to commit the offsets after these records.
+// beginOffsetChanges records in the model that the group is about to commit the offsets after these
+// records.
 func (s *session) beginOffsetChanges(records []*kgo.Record) (confirm func()) {
 	next := map[string]string{}
 	for _, r := range records {
@@ -431,7 +437,8 @@ func (s *session) beginOffsetChanges(records []*kgo.Record) (confirm func()) {
 	return func() { runConcurrently(confirms...) }
 }
 
-// consume is a member of a group of the protocol that its name begins with.
+// consume runs a consumer group member. The application's name begins with the group protocol to
+// use.
 func (s *session) consume() {
 	options := s.options(kgo.ConsumerGroup(s.name), kgo.ConsumeTopics(s.topics...), kgo.DisableAutoCommit())
 	protocol, _, _ := strings.Cut(s.name, "-")
@@ -444,7 +451,8 @@ func (s *session) consume() {
 		fetches := cl.PollFetches(s.stopping)
 		pollDelay = 2 * writeInterval
 		fetches.EachPartition(func(p kgo.FetchTopicPartition) {
-			// A fetch ends with its segment, and those are small. With pauses, a group would never catch up.
+			// A fetch ends at a segment boundary, and the segments are small. With a delay between
+			// polls, a lagging group would never catch up.
 			if n := len(p.Records); n > 0 && p.HighWatermark-p.Records[n-1].Offset > 200 {
 				pollDelay = 0
 			}
@@ -454,7 +462,7 @@ func (s *session) consume() {
 			continue
 		}
 		s.w.Lock()
-		s.id++ // a rebalance may have rewound it, so each poll is judged alone
+		s.id++ // a rebalance may have rewound it, so each poll is checked separately
 		for i, r := range records {
 			t := s.w.topics[r.Topic]
 			t.reads = append(t.reads, check.Read{
@@ -472,7 +480,7 @@ func (s *session) consume() {
 	}
 }
 
-// commitAndAbandon consumes until its group has an offset, and then leaves that to expire.
+// commitAndAbandon consumes until its group has an offset, and then lets that offset expire.
 func (s *session) commitAndAbandon() {
 	if !s.w.hasCommitted(s.name) {
 		s.consume()
@@ -493,12 +501,13 @@ func (s *session) produceOverHTTP() {
 		s.w.Unlock()
 		s.confirm(w)
 		if s.rng.IntN(10) == 0 {
-			_ = s.w.registerSchema(s.ctx, url, fmt.Sprint("R", w.Value)) // an unknown id is no fact
+			_ = s.w.registerSchema(s.ctx, url, fmt.Sprint("R", w.Value)) // a schema without a known id is not added to the model
 		}
 	}
 }
 
-// registerSchema stores a new schema under a subject of its own. The fact is its id.
+// registerSchema registers a new schema under its own subject, and stores the schema's id in the
+// model.
 func (w *world) registerSchema(ctx context.Context, url, subject string) error {
 	var stored struct{ ID int }
 	body := fmt.Sprintf(`{"schema":"{\"type\":\"record\",\"name\":\"%s\",\"fields\":[]}"}`, subject)
@@ -510,14 +519,15 @@ func (w *world) registerSchema(ctx context.Context, url, subject string) error {
 	return nil
 }
 
-// registerSchemaAt is register for the operator.
+// registerSchemaAt registers a schema at a site, on behalf of the operator.
 func (w *world) registerSchemaAt(s *site) error {
 	return w.withClient(s, admin, func(ctx context.Context, _ *kgo.Client) error {
 		return w.registerSchema(ctx, s.brokers[0].HTTP, fmt.Sprint("T", time.Now().UnixNano()))
 	})
 }
 
-// httpCall makes a request as the administrator, and decodes the answer. With a body it is a POST.
+// httpCall sends an HTTP request as the administrator, and decodes the response. With a body, it is
+// a POST.
 func (w *world) httpCall(ctx context.Context, url string, body []byte, result any) error {
 	method := http.MethodGet
 	if body != nil {

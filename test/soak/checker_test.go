@@ -17,18 +17,17 @@ import (
 
 const (
 	probePartitions = 6 // so that each broker can lead one
-	// selfHealingTime is how long the operator gives a finding to go by itself.
+	// selfHealingTime is how long the operator waits for a finding to resolve without its fix.
 	selfHealingTime = 12 * time.Second
 )
 
-// settle follows every round of steps: the faults end, the sites become healthy, and the judge
-// looks at the live one.
+// settle ends every round: the faults end, the sites become healthy, and the live site is checked.
 func (w *world) settle() {
 	w.endFault()
 	w.makeHealthy(w.live)
 	w.requireUsable()
 	w.forceProduceRetry()
-	w.checkExpiry(w.checkLiveSite(invDurability)) // first, or its copy would be blamed for what it has lost
+	w.checkExpiry(w.checkLiveSite(invDurability)) // first, so that the mirror is not blamed for the live site's losses
 	w.checkSettings()
 	if !w.other.lost {
 		w.makeHealthy(w.other)
@@ -38,7 +37,7 @@ func (w *world) settle() {
 	w.countPeriodicEvents()
 }
 
-// runDoctor returns doctor's warnings and critical findings.
+// runDoctor returns doctor's warnings and critical findings, except the expected ones.
 func (w *world) runDoctor(s *site) (open []proc.Finding, err error) {
 	doctor := w.runKctl(s, "doctor", "-o", "json")
 	if doctor.status != 0 && doctor.status != unhealthyStatus || doctor.out == "" {
@@ -55,8 +54,8 @@ func (w *world) runDoctor(s *site) (open []proc.Finding, err error) {
 	return open, nil
 }
 
-// makeHealthy waits until a site calls itself healthy and doctor has nothing to do. It runs the
-// fixes of the findings that stay.
+// makeHealthy waits until a site reports that it is healthy and doctor has no findings. It applies
+// the fixes of the findings that persist.
 func (w *world) makeHealthy(s *site) {
 	since, followed := map[string]time.Time{}, map[string]int{}
 	attempt := func() (unhealthy, remaining error) {
@@ -89,7 +88,8 @@ func (w *world) makeHealthy(s *site) {
 	})
 }
 
-// applyFix runs a fix as it is printed. That of a mirror offers a choice, which the manual explains.
+// applyFix runs a fix as it is printed. The fix of a mirror finding offers a choice, which the
+// manual explains.
 func (w *world) applyFix(s *site, f proc.Finding) {
 	w.tally.add("fixes", f.ID, 1)
 	if strings.HasPrefix(f.ID, "mirror-") && w.mirrored {
@@ -108,10 +108,10 @@ func (w *world) applyFix(s *site, f proc.Finding) {
 	}
 }
 
-// requireUsable holds a live site that has just called itself healthy to claim 3.
+// requireUsable checks invariant 3 at a live site that has just reported that it is healthy.
 func (w *world) requireUsable() {
 	err := w.probe(w.live)
-	if err != nil { // a leader that returned just then may have ended the first transaction
+	if err != nil { // a leader that has just returned may have ended the first transaction
 		w.logDetail(fmt.Sprint("the first probe fails: ", err))
 		err = w.probe(w.live)
 	}
@@ -121,7 +121,8 @@ func (w *world) requireUsable() {
 	w.tally.add("judged", "probes", 1)
 }
 
-// checkExpiry demands that records go which were expired or replaced long before a view.
+// checkExpiry requires the deletion of the records that expired or were superseded long before the
+// view was read.
 func (w *world) checkExpiry(v siteView) {
 	then, first := time.Now().Add(-recoveryTimeout/2), true
 	try := func() (err error) {
@@ -137,7 +138,8 @@ func (w *world) checkExpiry(v siteView) {
 		}
 		return err
 	}
-	// A leader that has just copied a log keeps it for the grace period, which is the retention here.
+	// A leader that has just rebuilt a log keeps it for the grace period, which equals the
+	// retention time here.
 	const longestRetention = time.Minute // see randomPolicy
 	if w.retryFor(longestRetention, try) != nil {
 		w.retryUntil(invBoundedGrowth, try)
@@ -157,7 +159,8 @@ func (w *world) checkSettings() {
 	}
 }
 
-// observeWithRetry reads a site. If that keeps failing, the operator asks doctor.
+// observeWithRetry reads a site. If that keeps failing, the operator runs doctor and applies its
+// fixes.
 func (w *world) observeWithRetry(s *site) (v siteView, began time.Time) {
 	asked := time.Now()
 	w.retryUntil(invUsability, func() (err error) {
@@ -171,7 +174,7 @@ func (w *world) observeWithRetry(s *site) (v siteView, began time.Time) {
 	return v, began
 }
 
-// checkView holds what a site shows against all that was known at since.
+// checkView compares a site's contents with everything that was acknowledged at since.
 func (w *world) checkView(c invariant, where string, v siteView, since time.Time, isMirror bool) {
 	w.Lock()
 	defer w.Unlock()
@@ -243,8 +246,8 @@ func (w *world) checkLiveView(c invariant, v siteView, since time.Time) {
 	w.tally.add("judged", "live sites", 1)
 }
 
-// drainApps stops the producers, and demands that the copier and the share group finish their work and
-// that no transaction stays open.
+// drainApps stops the producers. It then requires that the copier and the share group finish their
+// work, and that no transaction stays open.
 func (w *world) drainApps() {
 	w.logStep("the producers stop")
 	w.stopApps("shop", "sensors", "nightly", "loader", "meter", "bank", "monthly", "browser")

@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	// requestTimeout is how long a client waits for an answer before it tries again.
+	// requestTimeout is how long a client waits for a response before it retries.
 	requestTimeout = 10 * time.Second
-	// recoveryTimeout is how long anything may take after the last fault. It is far more than is needed,
-	// because the machine may be busy.
+	// recoveryTimeout is how long anything may take after the last fault. It is generous, because
+	// the machine may be busy.
 	recoveryTimeout = time.Minute
-	// metadataLag is how long a broker may go by old metadata after a fault.
+	// metadataLag is how long a broker may use stale metadata after a fault.
 	metadataLag = 5 * time.Second
 )
 
@@ -27,7 +27,7 @@ const (
 	usageStatus, notFoundStatus, existsStatus, unhealthyStatus = 2, 3, 4, 10
 )
 
-// commandResult is what a command has told.
+// commandResult is the output and the exit status of a command.
 type commandResult struct {
 	command     string
 	out, stderr string
@@ -40,7 +40,7 @@ func (a commandResult) String() string {
 	return fmt.Sprintf("`%s` ends with status %d: %.900s", a.command, a.status, text)
 }
 
-// commandError is an answer that the operator cannot go on with.
+// commandError is a command result with which the operator cannot continue.
 type commandError struct{ commandResult }
 
 func (r commandError) Error() string { return r.String() }
@@ -71,15 +71,16 @@ func (w *world) wait(done <-chan struct{}) {
 	}
 }
 
-// sleepFor lets time go by: how long a fault lasts, or how long the operator takes.
+// sleepFor waits for the duration of a fault or of an operator's action. Faults begin and end
+// meanwhile.
 func (w *world) sleepFor(d time.Duration) {
 	done := make(chan struct{})
 	time.AfterFunc(d, func() { close(done) })
 	w.wait(done)
 }
 
-// retryUntil repeats try until it succeeds. If it still fails long after the last fault, the claim is
-// false and this world cannot go on.
+// retryUntil repeats try until it succeeds. If it still fails long after the last fault, the
+// invariant is violated and the world is aborted.
 func (w *world) retryUntil(c invariant, try func() error) {
 	for began, tries := time.Now(), 1; ; tries++ {
 		err := try()
@@ -94,7 +95,7 @@ func (w *world) retryUntil(c invariant, try func() error) {
 	}
 }
 
-// retryFor repeats try until it succeeds, or an attempt fails that began after the given time.
+// retryFor repeats try until it succeeds, or until an attempt fails that began after d had passed.
 func (w *world) retryFor(d time.Duration, try func() error) error {
 	for deadline := time.Now().Add(d); ; w.sleepFor(300 * time.Millisecond) {
 		last := time.Now().After(deadline)
@@ -109,7 +110,7 @@ func (w *world) runKctl(s *site, args ...string) commandResult {
 	return w.execute(s, "kctl "+strings.Join(args, " "), exec.Command(w.binaryUnderTest, args...))
 }
 
-// runShellLine gives a printed command line to the shell.
+// runShellLine runs a command line that kctl has printed, in a shell.
 func (w *world) runShellLine(s *site, line string) commandResult {
 	return w.execute(s, line, exec.Command("/bin/sh", "-c", `kctl() { "$0" "$@"; }; `+line, w.binaryUnderTest))
 }
@@ -122,16 +123,16 @@ func (w *world) execute(s *site, line string, cmd *exec.Cmd) commandResult {
 	}
 	var out, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &stderr
-	cmd.WaitDelay = requestTimeout // the child of a shell outlives the kill
+	cmd.WaitDelay = requestTimeout // the child of a shell survives the kill
 	began := time.Now()
 	w.must(cmd.Start())
 	hung := time.AfterFunc(2*recoveryTimeout, func() { _ = cmd.Process.Kill() })
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_ = cmd.Wait() // the status tells
+		_ = cmd.Wait() // the exit status is read below
 	}()
-	defer func() { // also when a dead end ends the wait
+	defer func() { // also runs when the world is aborted during the wait
 		hung.Stop()
 		_ = cmd.Process.Kill()
 		<-done
@@ -171,10 +172,10 @@ func decode[T any](w *world, a commandResult) (result T) {
 	return result
 }
 
-// effectMissingError is what a client sees instead of a command's effect.
+// effectMissingError describes what a client sees instead of a command's effect.
 type effectMissingError struct{ error }
 
-// assertEffect returns untrue unless ok.
+// assertEffect returns an effectMissingError unless ok.
 func assertEffect(ok bool, format string, args ...any) error {
 	if ok {
 		return nil
@@ -182,8 +183,9 @@ func assertEffect(ok bool, format string, args ...any) error {
 	return effectMissingError{fmt.Errorf(format, args...)}
 }
 
-// expectEffect demands that a new client sees the effect of a command that has just succeeded. The first
-// answer counts. Only around a fault may a broker that was away give old ones for a while.
+// expectEffect requires that a new client sees the effect of a command that has just succeeded. The
+// first response counts. Only around a fault may a broker that was unavailable return stale
+// responses for a while.
 func (w *world) expectEffect(s *site, done commandResult, effect clientWork) {
 	w.retryUntil(invAccurateStatus, func() error {
 		err := w.withClient(s, admin, effect)

@@ -11,22 +11,23 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// Some alarms tell of what the operator has done on purpose, or of what the applications do: they
-// let records expire within seconds, stamp them ahead of the time, and stay away from their groups.
-// Claims 1 and 6 judge the records that these alarms are about. This file says for which subjects
-// they are intended, and until when.
+// Some alarms are expected, because they report what the operator has done on purpose, or what the
+// applications do: they let records expire within seconds, use future timestamps, and leave their
+// groups idle. Invariants 1 and 6 cover the records that these alarms are about. This file defines
+// for which subjects the alarms are expected, and until when.
 
 const pendingFinding, missedFinding = "mirror-deletion-pending", "mirror-missed-records"
 
-// expectsFinding reports whether a finding is intended now. No excuse outlasts the applications' topics,
-// but that of the guest's refusals, whose end claim 8 judges.
+// expectsFinding reports whether a finding is expected now. Exemptions end when the applications'
+// topics are deleted. The exceptions are crashes of brokers, and the guest's rejected requests,
+// whose resolution invariant 8 covers.
 func (l *model) expectsFinding(f proc.Finding) bool {
 	l.Lock()
 	defer l.Unlock()
 	if f.ID == rejectedFinding {
 		return strings.Contains(f.Subject+f.Evidence, guest)
 	}
-	if f.ID == "broker-crashing" { // the story kills brokers often
+	if f.ID == "broker-crashing" { // the test kills brokers often
 		return true
 	}
 	if len(l.topics) == 0 {
@@ -41,7 +42,7 @@ func (l *model) expectsFinding(f proc.Finding) bool {
 		return strings.HasPrefix(f.Subject, clicks) || strings.HasPrefix(f.Subject, restoredTopic)
 	case pendingFinding:
 		return unmodelled || t != nil && t.mayBlockMirror()
-	case missedFinding: // the count stays until the copy ends
+	case missedFinding: // the count stays until mirroring ends
 		return unmodelled || slices.Contains(changeableTopics, name) || t != nil && t.trimmed
 	case "group-lost-records":
 		return name != shareGroup && name != deployedGroup || l.topics[jobs].trimmed
@@ -49,8 +50,9 @@ func (l *model) expectsFinding(f proc.Finding) bool {
 	return f.ID == "group-trouble" || f.ID == "offsets-expiring"
 }
 
-// expectsAlert is intends for the labels of an alert. KarstFinding has no subject, so it passes if
-// its finding can be intended. The subject is judged when doctor names it.
+// expectsAlert is expectsFinding for the labels of an alert. KarstFinding has no subject, so it is
+// accepted if its finding can be expected for some subject. The subject is checked when doctor
+// reports the finding.
 func (l *model) expectsAlert(labels map[string]string) bool {
 	id := cmp.Or(labels["id"], map[string]string{
 		"KarstMirrorDeletionPending": pendingFinding, "KarstMirrorTrimPending": pendingFinding,

@@ -10,29 +10,31 @@ import (
 	"github.com/karstlog/karst/test/internal/network"
 )
 
-// nemesis brings the faults, one at a time. None of them may lose an acknowledged record.
+// nemesis injects the faults, one at a time. None of them may lose an acknowledged record.
 type nemesis struct {
 	faultRNG *rand.Rand
-	fault    *fault    // that lasts
+	fault    *fault    // the active one
 	due      time.Time // when the next one begins; zero if none is planned
 	healed   time.Time
-	// tcpRecoveredAt is when TCP has tried again on every connection that a cut has silenced.
+	// tcpRecoveredAt is the time by which TCP has retransmitted on every connection that a network
+	// partition had stalled.
 	tcpRecoveredAt time.Time
-	protected      []*broker // that the present step stops and starts
+	protected      []*broker // those that the current step stops and starts
 }
 
 type fault struct {
 	brokers []*broker
-	until   time.Time // zero while a trial holds it
-	// tolerated says that the cluster was whole before it, so that writers must go on.
+	until   time.Time // zero for a long fault, which its step ends
+	// tolerated is set if the cluster was healthy before the fault, so that producers must keep
+	// working.
 	tolerated bool
 	heal      func()
 }
 
-// faultFunc hurts a broker, or more, and returns how that ends.
+// faultFunc injects a fault into one or more brokers, and returns a function that ends it.
 type faultFunc func(w *world, b *broker) (heal func())
 
-// briefFault can come during any step.
+// briefFault is a fault that can occur during any step.
 type briefFault struct {
 	name        string
 	size        runSize
@@ -94,7 +96,7 @@ func (w *world) allBut(brokers ...*broker) []int {
 	return hostsOf(slices.DeleteFunc(w.brokers(), func(b *broker) bool { return slices.Contains(brokers, b) })...)
 }
 
-// networkHealer returns what ends the cuts that have just begun.
+// networkHealer returns a function that ends the network faults that have just begun.
 func (w *world) networkHealer() (heal func()) {
 	began, hosts := time.Now(), w.allBut()
 	return func() {
@@ -103,15 +105,15 @@ func (w *world) networkHealer() (heal func()) {
 	}
 }
 
-// partitionBroker cuts a broker off from all other brokers, from one of them in one direction, or from all
-// brokers and the clients.
+// partitionBroker isolates a broker from all other brokers, from one of them in one direction, or
+// from all brokers and the clients.
 func (w *world) partitionBroker(b *broker) (heal func()) {
 	others := w.allBut(b)
 	switch w.faultRNG.IntN(3) {
 	case 0:
 		network.CutOneWay(w.t, b.host, pick(w.faultRNG, others...))
 	case 1:
-		network.CutClients(w.t, b.host) // the hub has the store too
+		network.CutClients(w.t, b.host) // the object store is in the hub too
 		fallthrough
 	default:
 		network.Partition(w.t, hostsOf(b), others)
@@ -138,14 +140,15 @@ func (w *world) victims(s *site) []*broker {
 	})
 }
 
-// planFault lets the next fault begin within some seconds.
+// planFault schedules the next fault to begin within a few seconds.
 func (w *world) planFault() {
 	if len(w.required[faultsHeading]) > 0 {
 		w.due = time.Now().Add(randomSeconds(w.faultRNG, 0, 6))
 	}
 }
 
-// tick ends and begins the faults that are due, and watches the writers, the jobs and the messages.
+// tick ends and begins the faults that are due, and checks the canary writes, the jobs and the
+// webhook messages.
 func (w *world) tick() {
 	if w.stoppedEarly() {
 		panic(abortWorld{})
@@ -200,7 +203,7 @@ func (w *world) heal() {
 	w.logDetail("the fault ends")
 }
 
-// endFault lets the present fault, or the planned one, run its course.
+// endFault waits until the active or scheduled fault has ended.
 func (w *world) endFault() {
 	w.protected = nil
 	if !w.due.IsZero() {
@@ -221,7 +224,7 @@ func (w *world) hasFault(b *broker) bool {
 	return w.fault != nil && slices.Contains(w.fault.brokers, b)
 }
 
-// protect keeps faults from the brokers that a step is about to stop or start.
+// protect prevents faults on the brokers that a step is about to stop or start.
 func (w *world) protect(brokers ...*broker) {
 	w.protected = brokers
 	if slices.ContainsFunc(brokers, w.hasFault) {
@@ -230,7 +233,8 @@ func (w *world) protect(brokers ...*broker) {
 	}
 }
 
-// maybeKillNow follows a "done" now and then.
+// maybeKillNow sometimes kills one or all brokers of a site, right after a command has reported
+// success.
 func (w *world) maybeKillNow(s *site) {
 	name := pick(w.faultRNG, "kill", "kill all")
 	if w.faultRNG.IntN(4) == 0 && w.fault == nil && w.requires(faultsHeading, name) {

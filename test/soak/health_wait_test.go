@@ -13,14 +13,14 @@ import (
 	"github.com/karstlog/karst/test/internal/check"
 )
 
-// This file judges `kctl cluster health --wait`, on which rolling restarts depend.
+// This file checks `kctl cluster health --wait`, on which rolling restarts depend.
 
 func (w *world) waitForHealth(s *site, timeout string) commandResult {
 	return w.runKctl(s, "cluster", "health", "--wait", "--brokers", fmt.Sprint(len(s.brokers)), "--timeout", timeout)
 }
 
-// awaitBrokers waits until a site says that all its brokers are there and in sync. Around a fault,
-// that may cease to be true at any moment.
+// awaitBrokers waits until a site reports that all its brokers are up and in sync, and checks that
+// report. Around a fault, the report may become untrue at any moment, and is not checked.
 func (w *world) awaitBrokers(s *site) error {
 	done := w.waitForHealth(s, "10s")
 	if since := done.began.Add(-metadataLag); done.status == 0 && !w.disturbed(since) {
@@ -33,15 +33,15 @@ func (w *world) awaitBrokers(s *site) error {
 	return done.err()
 }
 
-// requireHealthWaits holds the command to a broker that stays down.
+// requireHealthWaits checks that the command does not succeed while a broker is down.
 func (w *world) requireHealthWaits(down *broker) {
 	if done := w.waitForHealth(down.site, "1s"); done.status == 0 {
 		w.reportViolations(invAccurateStatus, down.site.name, fmt.Sprintf("`%s` has not waited: %s is down", done.command, down))
 	}
 }
 
-// checkHealthWait asks the brokers what they lack. One that lacks nothing is enough, because the others
-// may hear of the last change a moment later.
+// checkHealthWait checks that the brokers' metadata shows a fully replicated cluster. One such
+// broker is enough, because the others may learn of the last change a moment later.
 func (w *world) checkHealthWait(s *site, done commandResult) (problems []string, err error) {
 	err = w.withClient(s, admin, func(ctx context.Context, cl *kgo.Client) error {
 		var absent error
@@ -79,7 +79,8 @@ func readReassignments(ctx context.Context, cl *kgo.Client, reassigning map[chec
 	return kerr.ErrorForCode(listed.ErrorCode)
 }
 
-// fullyReplicated fails unless all brokers are there, and every partition that is not moving has a full ISR.
+// fullyReplicated returns an error unless all brokers are listed, and every partition that is not
+// being reassigned has a full ISR.
 func fullyReplicated(m *kmsg.MetadataResponse, brokers int, reassigning map[check.Partition]bool) error {
 	for _, t := range m.Topics {
 		for _, p := range t.Partitions {

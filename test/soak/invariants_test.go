@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// invariant is something that the product promises.
+// invariant is a guarantee of the product that the soak test checks.
 type invariant string
 
 const (
@@ -29,11 +29,11 @@ type violation struct {
 	text      string
 }
 
-// timelineLines is how much of the story a failure prints. `go test -artifacts` keeps all of it, with
-// every command's output and the brokers' logs.
+// timelineLines is how many lines of the timeline a failure prints. `go test -artifacts` keeps the
+// whole timeline, with every command's output and the brokers' logs.
 const timelineLines = 12
 
-// reporter tells the story of a world, and what was false in it.
+// reporter keeps the timeline of a world, and the kinds of violations that were already reported.
 type reporter struct {
 	timeline []string
 	reported map[string]bool
@@ -67,8 +67,8 @@ func (w *world) logDetail(text string) {
 
 var digits = regexp.MustCompile(`\d+`)
 
-// reportViolations fails the life, and lets it go on. Of failures that begin alike but for their figures, it
-// keeps the first.
+// reportViolations records a violation for each problem, and lets the run continue. Of problems
+// that begin with the same text apart from numbers, it keeps only the first.
 func (w *world) reportViolations(c invariant, where string, problems ...string) {
 	for _, text := range problems {
 		w.logDetail("FALSE " + text)
@@ -83,8 +83,8 @@ func (w *world) reportViolations(c invariant, where string, problems ...string) 
 	}
 }
 
-// reportTimeout refutes a claim because something has not happened in time, unless the machine has
-// starved the test meanwhile.
+// reportTimeout records a violation because something has not happened in time. If the machine has
+// starved the test meanwhile, it ends the run as inconclusive instead.
 func (w *world) reportTimeout(c invariant, where string, err error) {
 	allowed := recoveryTimeout
 	if c == invAvailability {
@@ -97,7 +97,8 @@ func (w *world) reportTimeout(c invariant, where string, err error) {
 	w.reportViolations(c, where, err.Error())
 }
 
-// abortWithViolation refutes a claim without which this world cannot go on.
+// abortWithViolation records a violation after which this world cannot continue, and ends the
+// world.
 func (w *world) abortWithViolation(c invariant, format string, args ...any) {
 	w.reportViolations(c, "a dead end", fmt.Sprintf(format, args...))
 	w.abortRun()

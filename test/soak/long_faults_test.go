@@ -12,12 +12,13 @@ import (
 	"github.com/karstlog/karst/test/internal/network"
 )
 
-// maxStall is the manual's 10 s for the worst fault, and as much again for the clients' own
-// timeouts. `make zones` holds each fault to its exact aim.
+// maxStall is the manual's 10 s for the worst fault, plus the same for the clients' own timeouts.
+// `make zones` checks each fault against its exact target.
 const maxStall = 20 * time.Second
 
-// A trial gives the healthy main site one fault, and holds it until the cluster has shown that
-// writers go on, that doctor names the fault, and that its word on health is true.
+// longFaults returns the steps that inject one fault into the healthy main site. The fault lasts
+// until the test has checked that producers keep working, that doctor reports the fault, and that
+// the reported health is accurate.
 func longFaults() []step {
 	const tolerated, needsRoot = true, true
 	longFault := func(name string, s runSize, inject faultFunc, tolerated, needsRoot bool) step {
@@ -61,8 +62,8 @@ func (w *world) runLongFault(name string, inject faultFunc, tolerated bool) {
 	w.heal()
 }
 
-// requireFinding fails unless a warning or a critical finding names one of the brokers or its rack.
-// Without brokers, the subject is the object store.
+// requireFinding returns an error unless a warning or a critical finding names one of the brokers
+// or its rack. Without brokers, the subject is the object store.
 func (w *world) requireFinding(brokers []*broker) error {
 	subjects := []string{"store"}
 	if len(brokers) > 0 {
@@ -82,7 +83,7 @@ func (w *world) requireFinding(brokers []*broker) error {
 	return cmp.Or(err, fmt.Errorf("no finding names a long fault of %s: %+v", subject, open))
 }
 
-// zone lists the brokers in the rack of one.
+// zone lists the brokers in the same rack as b.
 func (b *broker) zone() []*broker {
 	return slices.DeleteFunc(slices.Clone(b.site.brokers), func(o *broker) bool { return o.rack != b.rack })
 }
@@ -113,7 +114,7 @@ func (w *world) cutLink(b *broker) (heal func()) {
 	return w.networkHealer()
 }
 
-// closePort drops what goes to a broker's cluster port, as a wrong firewall rule does.
+// closePort drops the packets to a broker's cluster port, like a wrong firewall rule.
 func (w *world) closePort(b *broker) (heal func()) {
 	network.DropPort(9093).OneWay(w.t, w.allBut(b), hostsOf(b))
 	return w.networkHealer()
@@ -137,8 +138,9 @@ func (w *world) changeAddress() {
 	w.tcpRecoveredAt = time.Now().Add(mirrorSilenceTimeout)
 }
 
-// checkCanary holds the writers of the application "pulse" to their longest stall. A fault that came
-// in the middle of a step excuses them while it lasts, because it may be the second at once.
+// checkCanary checks that no writer of the canary application stalls for longer than maxStall. A
+// fault that began in the middle of a step exempts them while it lasts, because it may be a second
+// concurrent failure.
 func (w *world) checkCanary() {
 	if w.canary == nil || w.canary.stop == nil || w.live.lost || w.fault != nil && !w.fault.tolerated {
 		w.stallClockStart = time.Now()

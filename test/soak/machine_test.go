@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/test/internal/network"
 )
 
-// This file gives each broker a machine, if the test has root: a host, a small disk and a boot id.
-// The main site's disks have ext4 on a loop device, so that they can lose what was not synced.
+// This file gives each broker a simulated machine, if the test has root: a host, a small disk and a
+// boot id. The main site's disks have ext4 on a loop device, so that they can lose unsynced data.
 
 const diskSize = "512M"
 
@@ -24,8 +24,8 @@ func (w *world) shell(line string, args ...string) {
 	}
 }
 
-// makeMachinesDir makes the directory of all machines. Each broker has a copy of the test's mounts. This
-// one is shared, so that a disk that is unmounted below it also leaves those copies.
+// makeMachinesDir creates the directory of all machines. Each broker has a copy of the test's
+// mounts. This mount is shared, so that unmounting a disk below it also propagates to those copies.
 func (w *world) makeMachinesDir() {
 	machinesDir := filepath.Join(w.dir, "machines")
 	w.must(os.Mkdir(machinesDir, 0o700))
@@ -53,7 +53,7 @@ func (w *world) buildMachine(b *broker) {
 	}
 }
 
-// destroyMachine ends a broker, and frees its disk.
+// destroyMachine kills a broker, and frees its disk.
 func (w *world) destroyMachine(b *broker) {
 	b.Kill()
 	if network.InHub() {
@@ -62,7 +62,7 @@ func (w *world) destroyMachine(b *broker) {
 	w.must(os.RemoveAll(b.machine))
 }
 
-// install sets the binary of a broker's next start.
+// install sets the binary with which a broker is next started.
 func (w *world) install(b *broker, binary string) {
 	if network.InHub() {
 		w.must(os.WriteFile(filepath.Join(b.machine, "binary"), fmt.Appendln(nil, binary), 0o600))
@@ -77,7 +77,8 @@ func (w *world) newBootID(b *broker) {
 	w.must(os.WriteFile(filepath.Join(b.machine, "boot_id"), fmt.Appendln(nil, rand.Text()), 0o600))
 }
 
-// losePower ends some brokers at once, drops all that their disks have not synced, and boots them.
+// losePower kills the brokers concurrently, discards the unsynced data on their disks, and gives
+// their machines new boot ids.
 func (w *world) losePower(brokers ...*broker) {
 	const shutdown, withoutFlush = 0x8004587d, 2 // EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
 	var kills []func()
@@ -103,7 +104,7 @@ func (w *world) fillDisk(b *broker) (heal func()) {
 		cat /dev/zero >>filler 2>/dev/null || true`, b.disk())
 	return func() {
 		w.must(os.Remove(filepath.Join(b.disk(), "filler")))
-		if !b.Running() { // it may end when its metadata log cannot grow
+		if !b.Running() { // it may exit when its metadata log cannot grow
 			b.Launch()
 		}
 	}

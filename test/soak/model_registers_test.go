@@ -9,12 +9,12 @@ import (
 	"time"
 )
 
-// register is something that has one value at a time: a group's offset, a permission, or the schema of
-// an id. Its name begins with its kind. The empty value says that it does not exist.
+// register is an item that has one value at a time: a group's offset, a permission, or the id of a
+// schema. Its name begins with its kind. The empty value means that the item does not exist.
 type register struct {
 	changes []*change
-	// divergent is a value that only a lost site has. The manual lets that site keep it when it returns,
-	// so it is allowed there until clients use that site again.
+	// divergent has values that only a failed site has. The manual lets that site keep them when it
+	// returns, so they are allowed there until clients use that site again.
 	divergent *divergence
 }
 
@@ -23,7 +23,7 @@ type divergence struct {
 	values []string
 }
 
-// change is a request to set a fact. Without an answer, known stays zero.
+// change is a request to set a register. Without a response, known stays zero.
 type change struct {
 	value       string
 	sent, known time.Time
@@ -34,7 +34,7 @@ const (
 	permissionKind = "permission "
 	schemaKind     = "schema "
 
-	// maxRequestDelay is how long a request without an answer can be on its way.
+	// maxRequestDelay is how long a request without a response can still be in flight.
 	maxRequestDelay = 30 * time.Second
 )
 
@@ -42,7 +42,8 @@ func offsetName(group, topic string, partition int32) string {
 	return fmt.Sprintf("%sof %s in %s-%d", offsetKind, group, topic, partition)
 }
 
-// beginChange notes that a fact is about to be set, and returns what to call once that is confirmed.
+// beginChange records that a register is about to be set. Call the returned function when the
+// change is acknowledged.
 func (l *model) beginChange(name, value string) (confirm func()) {
 	l.Lock()
 	defer l.Unlock()
@@ -58,7 +59,7 @@ func (l *model) beginChange(name, value string) (confirm func()) {
 	}
 }
 
-// deleteOffsets notes that the offsets whose names contain a text are gone.
+// deleteOffsets records the deletion of the offsets whose names contain a text.
 func (l *model) deleteOffsets(text string) {
 	l.Lock()
 	names := slices.Collect(maps.Keys(l.registers))
@@ -70,7 +71,7 @@ func (l *model) deleteOffsets(text string) {
 	}
 }
 
-// hasCommitted reports whether a group was told that it has an offset, and not that this is gone.
+// hasCommitted reports whether a group has an acknowledged offset that has not been deleted since.
 func (l *model) hasCommitted(group string) bool {
 	l.Lock()
 	defer l.Unlock()
@@ -82,8 +83,8 @@ func (l *model) hasCommitted(group string) bool {
 	return false
 }
 
-// possible returns the changes that a site can show if it has all that were known at since. The
-// first is the last of those.
+// possible returns the changes that a site may show if it has everything that was acknowledged at
+// since. The first result is the last change that was acknowledged by then.
 func (f *register) possible(since time.Time) []*change {
 	for i, c := range slices.Backward(f.changes) {
 		if c.known.IsZero() || c.known.After(since) {
@@ -100,9 +101,9 @@ func (f *register) possible(since time.Time) []*change {
 	return append([]*change{{}}, f.changes...)
 }
 
-// checkRegisters lists what is wrong with the facts of a site that must have all that was known at
-// since. A copy may cut an offset to the records that it has. expired names the offsets that are
-// gone by their age.
+// checkRegisters lists the problems in the registers of a site that must have everything that was
+// acknowledged at since. A mirror may clamp an offset to the records that it has. expired lists the
+// offsets that are missing because they have expired.
 func (l *model) checkRegisters(site string, seen map[string]string, since, now time.Time, isMirror bool) (
 	problems, expired []string,
 ) {
@@ -111,7 +112,7 @@ func (l *model) checkRegisters(site string, seen map[string]string, since, now t
 		values, isOffset := f.values(since), strings.HasPrefix(name, offsetKind)
 		switch {
 		case slices.Contains(values, value) || isOffset && isMirror && between(value, values):
-		// The return may cut a site's own offset to the records that it keeps.
+		// A failback may clamp a site's own offset to the records that the site keeps.
 		case f.divergent != nil && f.divergent.site == site && (slices.Contains(f.divergent.values, value) ||
 			isOffset && slices.Contains(values, "")):
 		case isOffset && value == "" && now.Sub(f.possible(since)[0].sent) > offsetRetention:
@@ -123,7 +124,7 @@ func (l *model) checkRegisters(site string, seen map[string]string, since, now t
 	return problems, expired
 }
 
-// checkUngrantedPermissions lists the permissions of a site that nobody has asked for.
+// checkUngrantedPermissions lists the permissions at a site that were never requested.
 func (l *model) checkUngrantedPermissions(seen map[string]string) (problems []string) {
 	for _, name := range slices.Sorted(maps.Keys(seen)) {
 		if strings.HasPrefix(name, permissionKind) && l.registers[name] == nil {
@@ -140,7 +141,7 @@ func (f *register) values(since time.Time) (values []string) {
 	return values
 }
 
-// between reports whether an offset lies between two of the others. No offset counts as 0.
+// between reports whether an offset lies between two of the others. A missing offset counts as 0.
 func between(offset string, others []string) bool {
 	var numbers []int
 	for _, text := range others {
@@ -151,8 +152,9 @@ func between(offset string, others []string) bool {
 	return err == nil && slices.Min(numbers) < n && n < slices.Max(numbers)
 }
 
-// failOverRegisters makes what a copy shows the truth, where the lost site has changed a fact since the
-// copy had last caught up. If the two differ, the lost site's value becomes a rival.
+// failOverRegisters adopts the standby's value for each register that the failed site has changed
+// since the mirror last caught up. If the two values differ, the failed site's value is kept as a
+// divergence.
 func (l *model) failOverRegisters(lost string, seen map[string]string, caughtUp, now time.Time) {
 	for name, f := range l.registers {
 		possible := f.possible(caughtUp)
@@ -167,7 +169,8 @@ func (l *model) failOverRegisters(lost string, seen map[string]string, caughtUp,
 	}
 }
 
-// resolveDivergences follows the clients' move to a site. What it shows, and has been judged, is the truth.
+// resolveDivergences is called when the clients have switched to a site. The values at that site,
+// which have been checked, become the model's.
 func (l *model) resolveDivergences(site string, seen map[string]string, now time.Time) {
 	for name, f := range l.registers {
 		if f.divergent == nil || f.divergent.site != site {

@@ -10,13 +10,13 @@ import (
 	"github.com/karstlog/karst/test/internal/check"
 )
 
-// These tests show that the judge can fail, and what it lets pass.
+// These tests show which errors the model detects, and what it allows.
 
 var noon = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 
 func at(second int) time.Time { return noon.Add(time.Duration(second) * time.Second) }
 
-// topicWith makes a topic of one partition. Its record at offset i has the value i+1, and was
+// topicWith returns a topic with one partition. Its record at offset i has the value i+1, and was
 // acknowledged in second i. A key that begins with a dash is a tombstone.
 func topicWith(p cleanupPolicy, keys ...string) *topic {
 	t := newTopic("t", 1, p)
@@ -30,7 +30,7 @@ func topicWith(p cleanupPolicy, keys ...string) *topic {
 	return t
 }
 
-// logWith is a log of that topic with some of its offsets.
+// logWith returns a log of that topic with only the given offsets.
 func logWith(t *topic, start, end int64, offsets ...int64) []log {
 	l := log{start: start, stable: end, end: end}
 	for _, offset := range offsets {
@@ -180,7 +180,7 @@ func TestEverySeedReachesAllSiteSwitches(t *testing.T) {
 
 func TestFailoverMayLoseOnlyUnmirroredRecords(t *testing.T) {
 	topic := topicWith(cleanupPolicy{}, "a", "b", "c")
-	topic.maxLogStart[0], topic.minLogStart[0] = 2, 2 // a trim that the copy has not followed
+	topic.maxLogStart[0], topic.minLogStart[0] = 2, 2 // a trim that the mirror has not applied
 	wantProblem(t, "a copy that lacks the last", topic.checkLogs(logWith(topic, 0, 2, 0, 1), at(1), at(9)), "")
 	wantProblem(t, "the same, caught up", topic.checkLogs(logWith(topic, 0, 2, 0, 1), at(2), at(9)), "lost")
 	topic.failOver(logWith(topic, 0, 2, 0, 1), at(1), at(9))

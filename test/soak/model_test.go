@@ -11,22 +11,24 @@ import (
 )
 
 const (
-	// mirrorDeletionLag is how long a copy may take to follow a deletion: its delay, and faults meanwhile.
+	// mirrorDeletionLag is how long a mirror may take to apply a deletion. It covers the mirror's
+	// deletion delay, and faults during that delay.
 	mirrorDeletionLag = 3 * time.Minute
-	// maxRecordDelay is how long a record without an answer may take to show: its producer's session, the
-	// request's way, and the judge's reading.
+	// maxRecordDelay is how long an unacknowledged record may take to appear. It covers its
+	// producer's session, the request's time in flight, and the checker's read.
 	maxRecordDelay = 3 * time.Minute
 )
 
-// model is what the applications and the operator were told. It needs no I/O.
+// model is the expected state, built from the responses that the applications and the operator have
+// received. It does no I/O.
 type model struct {
 	sync.Mutex
 	topics    map[string]*topic
 	registers map[string]*register
 	queue     shareGroupModel
-	values    int64 // the last one that a record was given
-	// exactlyOnceFrom is the first value that the copier must copy exactly once. A failover, or a trim
-	// of its input, voids that promise for the records before it.
+	values    int64 // the last value that was assigned to a record
+	// exactlyOnceFrom is the first value that the copier must copy exactly once. A failover, or a
+	// trim of its input, voids that guarantee for earlier records.
 	exactlyOnceFrom int64
 }
 
@@ -36,10 +38,10 @@ type cleanupPolicy struct {
 	compact   bool
 }
 
-// policyPeriod is a policy with the time at which every site is known to have left it.
+// policyPeriod is a cleanup policy, with the time by which every site is known to have replaced it.
 type policyPeriod struct {
 	cleanupPolicy
-	end time.Time // zero while it may be in force
+	end time.Time // zero while it may be in effect
 }
 
 // topic is one incarnation of a topic.
@@ -47,19 +49,20 @@ type topic struct {
 	name       string
 	partitions int32
 	policies   []policyPeriod    // the last is the newest
-	settings   map[string]string // that the operator has given it
-	// maxLogStart and minLogStart are, by partition, the offsets below which records may be gone and
-	// must be gone because the operator has trimmed them.
+	settings   map[string]string // those that the operator has set
+	// maxLogStart and minLogStart reflect the operator's trims, by partition. Records below
+	// maxLogStart may have been deleted, and records below minLogStart must have been.
 	maxLogStart, minLogStart map[int32]int64
 	trimmed                  bool
-	switchedAt               time.Time // when its clients last changed sites; older records can have a mirror's gaps
-	// mirrorEqual reaches from the first to the last time that a copy was equal, since the last trim, change
-	// of policy or change of sites.
+	switchedAt               time.Time // when its clients last switched sites; older records can have a mirror's gaps
+	// mirrorEqual spans the first and the last time at which the mirror topic was found equal,
+	// since the last trim, policy change or site switch.
 	mirrorEqual interval
-	// failedOver and reborn say that a failover, or a new topic id, has come since a copy was last equal.
+	// failedOver and recreated are set if a failover has happened, or the topic has a new id, since
+	// the mirror topic was last found equal.
 	failedOver, recreated bool
 	writes                map[int64]*write
-	reads                 []check.Read // of groups, since the last change of sites
+	reads                 []check.Read // by groups, since the last site switch
 }
 
 func newTopic(name string, partitions int32, p cleanupPolicy) *topic {
@@ -78,7 +81,7 @@ func (t *topic) compactedSince(then time.Time) bool {
 	})
 }
 
-// markMirrored notes that both sites have the topic with its newest policy.
+// markMirrored records that both sites have the topic with its newest policy.
 func (t *topic) markMirrored(now time.Time) {
 	if t.mirrorEqual.from.IsZero() || t.recreated {
 		t.mirrorEqual.from = now
@@ -91,30 +94,30 @@ func (t *topic) markMirrored(now time.Time) {
 	}
 }
 
-// mayBlockMirror reports whether the manual has a reason why a mirror of the topic can fail, or
-// hold a deletion back.
+// mayBlockMirror reports whether the manual has a reason why mirroring of the topic can fail, or
+// can delay a deletion.
 func (t *topic) mayBlockMirror() bool {
 	hasRemoved, settled := t.trimmed || len(t.policies) > 1, t.mirrorEqual.to.Sub(t.mirrorEqual.from) > mirrorDeletionLag
 	return t.failedOver || t.recreated || t.policy() != cleanupPolicy{} || hasRemoved && !settled
 }
 
-// write is a record that was sent. Its outcome is what a reader at read_committed must find: a
-// record of a transaction counts as failed until the commit is asked for.
+// write is a record that was sent. Its outcome is what a read_committed consumer must find, so a
+// transactional record counts as failed until the commit is requested.
 type write struct {
 	check.Write
 	key             string
 	tombstone       bool
 	timestamp       time.Time
-	brokerTimestamp bool      // the broker has set its timestamp, which is then later than stamp
+	brokerTimestamp bool      // the broker has set a later timestamp
 	sent, known     time.Time // known is when its outcome became OK
 	txn             *[]*write // all writes of its transaction
-	source          int64     // the value that the copier has made it from
+	source          int64     // the value of the input from which the copier made it
 
 	expired, superseded bool      // retention, or compaction, may have removed it
-	goneAt              time.Time // since when readers no longer get it
+	goneAt              time.Time // since when consumers no longer get it
 }
 
-// confirm notes that a record is committed, and with it the rest of its transaction.
+// confirm marks a record as committed, together with the rest of its transaction.
 func (w *write) confirm(now time.Time) {
 	all := []*write{w}
 	if w.txn != nil {
@@ -129,7 +132,7 @@ func (w *write) confirm(now time.Time) {
 
 func (w *write) knownAt(t time.Time) bool { return w.Outcome == check.OK && !w.known.After(t) }
 
-// record is what a reader got.
+// record is a record that a consumer received.
 type record struct {
 	check.Entry
 	key       string
@@ -137,11 +140,11 @@ type record struct {
 	timestamp time.Time
 }
 
-// log is a partition as a new reader at read_committed found it.
+// log is a partition as read by a new read_committed consumer.
 type log struct {
 	start, stable, end int64
 	records            []record
-	isMirror           bool // a mirror writes it, so it has a gap where the source's retention came first
+	isMirror           bool // a mirror has gaps where the source's retention deleted records first
 }
 
 // markRemovable marks the records that the topic's policies may have removed by now.
@@ -157,7 +160,7 @@ func (t *topic) markRemovable(now time.Time) {
 			}
 		}
 		for _, w := range t.writes {
-			// A timestamp that is ahead may count from the time of the write.
+			// For a timestamp in the future, retention may count from the time of the write.
 			w.expired = w.expired || p.retention > 0 && max(end.Sub(w.timestamp), end.Sub(w.sent)) > p.retention
 			w.superseded = w.superseded || p.compact && (w.Value < newest[w.key] || w.mayBeErased(end))
 		}
@@ -168,9 +171,10 @@ func (w *write) mayBeErased(now time.Time) bool {
 	return w.tombstone && w.Outcome != check.Failed && now.Sub(w.sent) > tombstoneRetention
 }
 
-// supersedingValues returns, for each key, the newest write that can have made compaction remove itself or the
-// key's older records from these logs: one that is there, a tombstone that may be gone again, or
-// one that came after the reader. A value without an answer is none, unless it is there.
+// supersedingValues returns, for each key, the newest value that compaction may have removed from
+// these logs. Three kinds of writes supersede a key's older records: one that is present, one that
+// was written after the logs were read, and a tombstone that may have been removed itself. An
+// unacknowledged value supersedes nothing unless it is present.
 func (t *topic) supersedingValues(logs []log, since, now time.Time) map[string]int64 {
 	present, supersedingValues := valuesIn(logs), map[string]int64{}
 	for _, w := range t.writes {
@@ -194,14 +198,15 @@ func valuesIn(logs []log) map[int64]bool {
 	return present
 }
 
-// mayBeDeleted reports whether retention or a trim may have taken a record from the front of its log, or
-// of the log that a mirror copied.
+// mayBeDeleted reports whether retention or a trim may have deleted a record from the start of its
+// log, or of the mirror's source log.
 func (t *topic) mayBeDeleted(w *write, l log) bool {
 	return w.Offset < t.maxLogStart[w.Partition.Index] ||
 		w.expired && (w.Offset < l.start || l.isMirror || w.sent.Before(t.switchedAt))
 }
 
-// resolveUnknownWrites takes a live site's word for the records whose outcome their producer never heard.
+// resolveUnknownWrites uses the logs of the live site to decide the writes whose outcome the
+// producer never learned.
 func (t *topic) resolveUnknownWrites(logs []log, now time.Time) {
 	present := map[int64]bool{}
 	for _, l := range logs {
@@ -219,7 +224,7 @@ func (t *topic) resolveUnknownWrites(logs []log, now time.Time) {
 		} else if w.superseded && w.goneAt.IsZero() && w.Offset < logs[w.Partition.Index].stable {
 			w.goneAt = now
 		}
-		// What nothing can have removed, and is still absent, was never written.
+		// A record that is still absent, and that nothing can have removed, was never written.
 		unacknowledged, l := w.Outcome == check.Unknown && w.Offset < 0, logs[w.Partition.Index]
 		keepsAll := !t.trimmed && len(t.policies) == 1 && t.policy() == cleanupPolicy{}
 		if unacknowledged && keepsAll && l.stable == l.end && now.Sub(w.sent) > maxRecordDelay {
@@ -228,7 +233,7 @@ func (t *topic) resolveUnknownWrites(logs []log, now time.Time) {
 	}
 }
 
-// checkLogs lists what is wrong with logs that must have all that was known at since.
+// checkLogs lists the problems in logs that must have everything that was acknowledged at since.
 func (t *topic) checkLogs(logs []log, since, now time.Time) (problems []string) {
 	t.markRemovable(now)
 	h := check.History{Final: map[check.Partition][]check.Entry{}}
@@ -241,7 +246,7 @@ func (t *topic) checkLogs(logs []log, since, now time.Time) (problems []string) 
 	}
 	for _, value := range slices.Sorted(maps.Keys(t.writes)) {
 		sent := t.writes[value].Write
-		sent.Txn = 0 // its outcome is its transaction's, which the checker would otherwise look for
+		sent.Txn = 0 // Outcome is already the transaction's, which package check would otherwise look up
 		h.Writes = append(h.Writes, sent)
 	}
 	supersedingValues := t.supersedingValues(logs, since, now)
@@ -258,8 +263,8 @@ func (t *topic) checkLogs(logs []log, since, now time.Time) (problems []string) 
 	return problems
 }
 
-// checkKeys compares each record with what was sent, and looks for keys that outlive their
-// tombstone.
+// checkKeys compares each record with what was sent, and looks for keys that are present although
+// their tombstone is gone.
 func (t *topic) checkKeys(at check.Partition, l log, since time.Time) (problems []string) {
 	last := map[string]record{}
 	for _, r := range l.records {
@@ -280,8 +285,8 @@ func (t *topic) checkKeys(at check.Partition, l log, since time.Time) (problems 
 	return problems
 }
 
-// checkLive adds what holds only at the site that the clients use: trims have taken effect, and no
-// member of a group was given another record than its offset holds, or has passed one over.
+// checkLive adds the checks that apply only at the site that the clients use: trims have taken
+// effect, and no group member has skipped a record or received one that differs from the log.
 func (t *topic) checkLive(logs []log) (problems []string) {
 	h := check.History{Reads: t.reads, Final: map[check.Partition][]check.Entry{}}
 	for p, l := range logs {
@@ -302,8 +307,9 @@ func (t *topic) checkLive(logs []log) (problems []string) {
 	return problems
 }
 
-// checkSettings compares a topic's own settings with those that the operator has given it. Each
-// site chooses its own replication, and a site without a store its own tiering.
+// checkSettings compares a topic's dynamic settings with those that the operator has set. Each site
+// chooses its own min.insync.replicas, and a site without an object store chooses its own tiering
+// settings.
 func (t *topic) checkSettings(own map[string]string, hasStore bool) (problems []string) {
 	names := maps.Clone(own)
 	maps.Copy(names, t.settings)
@@ -316,8 +322,9 @@ func (t *topic) checkSettings(own map[string]string, hasStore bool) (problems []
 	return problems
 }
 
-// checkFailback lists the acknowledged records that a site has lost by becoming a copy. It must
-// keep also those that its new source lacks, unless they are past a policy, or were given up.
+// checkFailback lists the acknowledged records that a site has lost by becoming a mirror. It must
+// also keep the records that its new source does not have, unless a cleanup policy may have removed
+// them, or a failover has discarded them.
 func (t *topic) checkFailback(before, after []log) (problems []string) {
 	present := valuesIn(after)
 	for _, l := range before {
@@ -332,7 +339,8 @@ func (t *topic) checkFailback(before, after []log) (problems []string) {
 	return problems
 }
 
-// overdue names a record that the topic's policy had to remove by then, if the logs have one.
+// overdue returns an error if the logs have a record that the topic's policy should have removed by
+// then.
 func (t *topic) overdue(logs []log, then time.Time) error {
 	p, newest := t.policy(), map[string]int64{}
 	for _, w := range t.writes {
@@ -353,8 +361,9 @@ func (t *topic) overdue(logs []log, then time.Time) error {
 	return nil
 }
 
-// switchSite notes that the clients have gone to the site with these logs. A main site that has adopted
-// the topic keeps its older records, so only the first cut-over must have applied every trim.
+// switchSite records that the clients have switched to the site with these logs. A main site that
+// has adopted the topic keeps its older records, so only the first cutover must have applied every
+// trim.
 func (t *topic) switchSite(logs []log, now time.Time) {
 	for p, l := range logs {
 		if !t.switchedAt.IsZero() {
@@ -364,8 +373,9 @@ func (t *topic) switchSite(logs []log, now time.Time) {
 	t.switchedAt, t.mirrorEqual, t.reads = now, interval{}, nil
 }
 
-// failOver gives up the records that a copy lacks, unless they were known when it had last caught
-// up. From now on all that it has must stay, also what the lost site had trimmed or compacted.
+// failOver marks the records that the mirror is missing as lost, unless they were acknowledged
+// before it last caught up. From now on, the mirror must keep all its records, including those that
+// the failed site had trimmed or compacted.
 func (t *topic) failOver(logs []log, caughtUp, now time.Time) {
 	t.switchedAt, t.failedOver = now, true
 	t.switchSite(logs, now)
@@ -394,8 +404,8 @@ func (t *topic) failOver(logs []log, caughtUp, now time.Time) {
 	}
 }
 
-// checkCopier checks that each input has one output, as far as the copier has come. With done, it
-// must have come to the end.
+// checkCopier checks that each input that the copier has processed has exactly one output. With
+// done, the copier must have processed all inputs.
 func (l *model) checkCopier(in, out []log, done bool) (problems []string) {
 	h := check.History{Final: map[check.Partition][]check.Entry{}}
 	outputs := l.topics[copies].writes
@@ -422,8 +432,8 @@ func (l *model) checkCopier(in, out []log, done bool) (problems []string) {
 	return problems
 }
 
-// checkBackup adds what holds only in a restored backup: no transaction is open or there in part,
-// and no record is there that readers had ceased to get before erasedBy.
+// checkBackup adds the checks that apply only to a restored backup: no transaction is open or
+// incomplete, and no record is present that compaction had removed before erasedBy.
 func (l *model) checkBackup(restored map[string][]log, erasedBy time.Time) (problems []string) {
 	present := map[*write]bool{}
 	for name, logs := range restored {

@@ -17,17 +17,18 @@ import (
 
 var withMutants = flag.Bool("wrong", false, "also live with the binaries that are wrong on purpose")
 
-// mutants each get a life of only what shows their fault. A full life requires all of that.
-// The names are those of testdata/wrong.sh, and after "mutant-" those of test/mutants/patches.
+// mutants are the deliberately faulty binaries. Each gets a run with only the requirements that
+// expose its fault, and a full run includes all of those. The names come from testdata/wrong.sh,
+// and those with the prefix "mutant-" from test/mutants/patches.
 var mutants = []struct {
 	name      string
 	invariant invariant
 	requires  string
-	text      string // the life goes on until a refutation contains it
+	text      string // the run continues until a violation contains it
 }{
 	{"trims-another-topic-too", invDurability, "trim,drain a broker", ""},
 	{"mutant-own-default-in-force", invDurability, "a broker lacks its settings", ""},
-	// The standby may show this one first, which refutes another claim.
+	// The standby may show this fault first, which violates another invariant.
 	{"mutant-stable-offset-ignores-txns", invDurability, "compaction,a tombstone goes,a backup goes", "main: "},
 	{"grants-too-much", invDurability, "grant", "nobody has granted"},
 	{"mutant-retry-stored-again", invDurability, "grant", "duplicate"},
@@ -92,7 +93,8 @@ func requireMutantsFlag(t *testing.T) {
 	}
 }
 
-// requireViolation lives until a refutation contains a text, and demands that it is one of the claim.
+// requireViolation runs the soak test until a violation contains a text, and requires that it
+// violates the given invariant.
 func requireViolation(t *testing.T, binary, requires string, c invariant, text string) {
 	matches := func(r violation) bool { return strings.Contains(r.text, text) }
 	l := newSoakRun(t, binary, requires, 0)

@@ -30,7 +30,7 @@ var admin = scram.Auth{User: "admin", Pass: password}
 
 func secretTopic(i int) string { return fmt.Sprint("secret-", i) }
 
-// siteView is what a new client finds at a site.
+// siteView is the content of a site, as read by a new client.
 type siteView struct {
 	site      string
 	logs      map[string][]log
@@ -47,7 +47,8 @@ func runConcurrently(calls ...func()) {
 
 type clientWork func(context.Context, *kgo.Client) error
 
-// withClient runs work with a new client of a user. Faults begin and end meanwhile.
+// withClient runs work with a new client that authenticates as a user. Faults begin and end
+// meanwhile.
 func (w *world) withClient(s *site, auth scram.Auth, work clientWork, more ...kgo.Opt) error {
 	return w.withClientTimeout(2*requestTimeout, s, auth, work, more...)
 }
@@ -69,11 +70,13 @@ func (w *world) withClientTimeout(limit time.Duration, s *site, auth scram.Auth,
 	return err
 }
 
-// observe reads all topics and facts of a site. An old one has thousands of segments, each a fetch.
+// observe reads all topics and registers of a site. It has a long timeout, because an old site has
+// thousands of segments, and each takes one fetch.
 func (w *world) observe(s *site) (v siteView, err error) {
 	v = siteView{site: s.name, logs: map[string][]log{}, registers: map[string]string{}}
 	err = w.withClientTimeout(recoveryTimeout, s, admin, func(ctx context.Context, cl *kgo.Client) error {
-		// The copies come before the payments, so that each output's input is read too.
+		// The copies topic is read before the payments topic, so that each output's input is read
+		// too.
 		for _, name := range slices.Sorted(maps.Keys(w.topics)) {
 			logs, err := readTopic(ctx, cl, name, w.topics[name].partitions)
 			if err != nil {
@@ -112,7 +115,8 @@ func readTopic(ctx context.Context, cl *kgo.Client, name string, partitions int3
 	return logs, nil
 }
 
-// readLog fetches by hand, because a consumer cannot tell when it has passed the last gap.
+// readLog sends its own fetch requests, because a consumer cannot detect that it has passed the
+// last gap.
 func readLog(ctx context.Context, cl *kgo.Client, t kadm.TopicDetail, p int32) (log, error) {
 	starts, err := kadm.NewClient(cl).ListStartOffsets(ctx, t.Topic)
 	if err = errors.Join(err, starts.Error()); err != nil {
@@ -152,7 +156,7 @@ func readLog(ctx context.Context, cl *kgo.Client, t kadm.TopicDetail, p int32) (
 
 var decompressor = kgo.DefaultDecompressor()
 
-// recordOf gives a record with a damaged payload the value 0, which nobody has sent.
+// recordOf gives a record with a corrupt payload the value 0, which no producer has sent.
 func recordOf(r *kgo.Record) record {
 	payload := r.Value
 	if payload == nil && len(r.Headers) > 0 {
@@ -192,8 +196,9 @@ func (w *world) readSchemas(ctx context.Context, s *site, registers map[string]s
 	return err
 }
 
-// readPermissions asks as the guest. The topics do not exist, but only who may describe them is
-// told so. Every topic that the guest can list counts too.
+// readPermissions sends metadata requests as the guest. The secret topics do not exist, and only a
+// user who may describe them gets an error other than TOPIC_AUTHORIZATION_FAILED. Every topic that
+// the guest can list also counts as a permission.
 func (w *world) readPermissions(ctx context.Context, s *site, registers map[string]string) error {
 	cl := newClient(w.clientOptions(ctx, s.seeds, scram.Auth{User: guest, Pass: password}))
 	defer cl.Close()
@@ -217,7 +222,7 @@ func (w *world) readPermissions(ctx context.Context, s *site, registers map[stri
 	return nil
 }
 
-// readOtherACLs lists all ACLs but those whose effect readPermissions tries.
+// readOtherACLs lists all ACLs except those whose effect readPermissions tests.
 func readOtherACLs(ctx context.Context, cl *kgo.Client, registers map[string]string) error {
 	request := kmsg.DescribeACLsRequest{
 		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
@@ -255,9 +260,9 @@ func (w *world) writeNotes(n int) {
 	})
 }
 
-// probe is a new client. It writes to each partition of every topic in a transaction that it
-// aborts, and to a topic of its own in one that it commits. It reads the latter, and commits an
-// offset in each partition of __consumer_offsets.
+// probe checks that a new client can use a site. It writes to each partition of every topic in a
+// transaction that it aborts, and to the probe topic in one that it commits. It then reads the
+// committed records, and commits an offset in each partition of __consumer_offsets.
 func (w *world) probe(at *site) error {
 	return w.withOperatorSession(at, func(s *session, cl *kgo.Client) error {
 		var doomed, records []*kgo.Record

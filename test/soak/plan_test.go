@@ -8,7 +8,7 @@ import (
 	"sync"
 )
 
-// This file lists all that a life can require, and counts what has occurred.
+// This file lists everything that a run can require, and counts what has occurred.
 
 const (
 	stepsHeading, faultsHeading, eventsHeading = "steps", "faults during steps", "periods"
@@ -16,10 +16,10 @@ const (
 	workHeading                                = "acknowledged"
 )
 
-// roundHeadings are those for which a life goes on.
+// roundHeadings are the headings whose missing requirements cause another round.
 var roundHeadings = []string{stepsHeading, faultsHeading, eventsHeading, workHeading}
 
-// runSize is the smallest life that requires something.
+// runSize is the smallest kind of run that includes a requirement.
 type runSize int
 
 const (
@@ -33,7 +33,8 @@ type step struct {
 	size    runSize
 	when    func(*world) bool // nil for always
 	perform func(*world)
-	// withoutFaults keeps faults away, because the step has its own, and two at once could lose records.
+	// withoutFaults disables the random faults, because the step injects its own, and two
+	// concurrent faults could lose records.
 	withoutFaults bool
 	needsRoot     bool
 }
@@ -43,7 +44,7 @@ func (s step) applies(w *world) bool { return s.when == nil || s.when(w) }
 func atMain(w *world) bool     { return w.live == w.main }
 func isMirrored(w *world) bool { return w.mirrored }
 
-// quickSteps take a moment.
+// quickSteps are the steps that take only a moment.
 func quickSteps() []step {
 	hasGroup := func(w *world) bool { return len(w.groupsWithFreshOffsets()) > 0 }
 	return []step{
@@ -91,7 +92,7 @@ func procedures() []step {
 	}, siteSwitches())
 }
 
-// siteSwitches take the applications to the other site.
+// siteSwitches are the steps that switch the applications to the other site.
 func siteSwitches() []step {
 	return []step{
 		{name: "fail over", size: short, when: isMirrored, perform: (*world).failOver},
@@ -109,7 +110,7 @@ func failbackSteps() []step {
 
 var upgrade = step{name: "upgrade", perform: (*world).upgrade}
 
-// finalSteps is how a life ends, in this order.
+// finalSteps end a run, in this order.
 func finalSteps() []step {
 	return []step{
 		{name: "all alarms end", size: short, perform: (*world).awaitNoAlarms},
@@ -119,7 +120,7 @@ func finalSteps() []step {
 	}
 }
 
-// periodicEvents are what the brokers do as time passes.
+// periodicEvents are the results of the brokers' time-based background work.
 var periodicEvents = map[string]runSize{
 	"a segment rolls": short, "retention": short, "compaction": short, "an upload": short, "a backup": short,
 	"a tombstone goes": short, "a backup goes": full, "garbage collection deletes an object": full,
@@ -127,13 +128,14 @@ var periodicEvents = map[string]runSize{
 	"a producer expires": full, "a transactional id expires": full,
 }
 
-// requiredWork is what must have succeeded, because an application only begins again after an error.
+// requiredWork lists the operations that must have succeeded at least once. An application only
+// restarts after an error, so it could otherwise fail unnoticed throughout.
 var requiredWork = []string{
 	"shop", "sensors", "loader", "bank", "copier", "browser", "classic commits", "consumer commits",
 	deployments, portChecks, shareGroup,
 }
 
-// namesByHeading has names by their headings.
+// namesByHeading groups names under their headings.
 type namesByHeading map[string][]string
 
 func (l namesByHeading) String() string {
@@ -144,14 +146,15 @@ func (l namesByHeading) String() string {
 	return text.String()
 }
 
-// plan is what a life requires, and what has occurred. It takes no other steps or faults.
+// plan has the requirements of a run, and counts what has occurred. A run uses no other steps or
+// faults.
 type plan struct {
 	required namesByHeading
 	tally    *tally
-	skipped  namesByHeading // the required names that are left out, by the reason
+	skipped  namesByHeading // the required names that were skipped, by reason
 }
 
-// newPlan takes names with commas between them. "full" and "short" stand for many.
+// newPlan parses a comma-separated list of requirements. "full" and "short" are predefined sets.
 func newPlan(requirements string) (*plan, error) {
 	p := &plan{namesByHeading{}, &tally{counts: map[string]map[string]int{}, seen: map[string]bool{}}, namesByHeading{}}
 	named, known := strings.Split(requirements, ","), []string{"full", "short"}
@@ -194,14 +197,15 @@ func (p *plan) skip(reason, name string) {
 	}
 }
 
-// skippedForEnvironment says what the machine's lack of root or of a program has kept from the life.
+// skippedForEnvironment lists the requirements that were skipped because root or a program is not
+// available.
 func (p *plan) skippedForEnvironment() string {
 	absent := maps.Clone(p.skipped)
 	maps.DeleteFunc(absent, func(reason string, _ []string) bool { return !strings.HasPrefix(reason, "without") })
 	return absent.String()
 }
 
-// occurred also holds for what is left out.
+// occurred is also true for a skipped requirement.
 func (p *plan) occurred(heading, name string) bool {
 	for _, names := range p.skipped {
 		if slices.Contains(names, name) {
@@ -224,7 +228,7 @@ func (p *plan) missing(headings ...string) namesByHeading {
 	return missing
 }
 
-// tally counts what has occurred. Applications count too.
+// tally counts what has occurred. The applications' goroutines use it too.
 type tally struct {
 	mu     sync.Mutex
 	counts map[string]map[string]int // by heading and name
@@ -246,7 +250,7 @@ func (t *tally) count(heading, name string) int {
 	return t.counts[heading][name]
 }
 
-// countEvent counts an occurrence of a period, unless it has been counted under that key.
+// countEvent counts a periodic event, unless it was already counted under that key.
 func (w *world) countEvent(name string, key ...any) {
 	id := fmt.Sprint(w.seed, name, key)
 	w.tally.mu.Lock()

@@ -12,8 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// forceProduceRetry lets a producer miss the answer to a note, so that it sends the note again. Faults
-// rarely come at that moment, and without it nothing tempts a broker to store a record twice.
+// forceProduceRetry drops the response to a write to the notes topic, so that the producer sends it
+// again. Faults rarely occur at that moment, and nothing else would test the brokers'
+// deduplication.
 func (w *world) forceProduceRetry() {
 	w.retryUntil(invUsability, func() error {
 		var missed atomic.Bool
@@ -29,7 +30,7 @@ func (w *world) forceProduceRetry() {
 	})
 }
 
-// responseDroppingConn closes when the answer to its client's first Produce request arrives.
+// responseDroppingConn closes when the response to its client's first Produce request arrives.
 type responseDroppingConn struct {
 	net.Conn
 	missed *atomic.Bool

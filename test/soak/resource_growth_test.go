@@ -15,24 +15,24 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// eventCounters are the metrics that count periods.
+// eventCounters maps metrics to the periodic events that they count.
 var eventCounters = map[string]string{
 	"karst_txn_expired_ids_total":         "a transactional id expires",
 	"karst_archive_uploaded_pieces_total": "an upload",
 	"karst_backup_deleted_objects_total":  "garbage collection deletes an object",
 }
 
-// growthAllowances say by how much a figure of an old and idle broker may exceed that of a young one at
-// work.
+// growthAllowances limit how much a metric of an idle broker at the end of the run may exceed its
+// baseline, which was measured under load after the setup.
 var growthAllowances = map[string]float64{
 	"go_goroutines": 50, "process_open_fds": 50, "go_memstats_heap_inuse_bytes": 48 << 20,
 }
 
-// maxLeftoverBytes is what the logs on a disk, or the objects in the store, may hold once the topics are
-// deleted: the internal topics and the last backups of them.
+// maxLeftoverBytes is how much the logs on a disk, or the objects in the store, may hold once the
+// topics are deleted. It allows for the internal topics and their last backups.
 const maxLeftoverBytes = 1 << 20
 
-// metrics returns the sum of each metric's series, or nothing if the broker does not answer.
+// metrics returns the sum of each metric's series, or nothing if the broker does not respond.
 func (w *world) metrics(b *broker) map[string]float64 {
 	sums, text := map[string]float64{}, ""
 	_ = w.httpCall(w.t.Context(), b.HTTP+"/metrics", nil, &text)
@@ -45,8 +45,8 @@ func (w *world) metrics(b *broker) map[string]float64 {
 	return sums
 }
 
-// countPeriodicEvents counts what has happened since the last round. It misses what a killed broker had
-// counted, and files that came and went within a round.
+// countPeriodicEvents counts the events since the last round. It misses what a killed broker had
+// counted, and files that were created and deleted within a round.
 func (w *world) countPeriodicEvents() {
 	for _, b := range w.brokers() {
 		if !b.Running() {
@@ -95,7 +95,7 @@ func (w *world) countPeriodicEvents() {
 func walk(dir string, each func(path string, bytes int64)) {
 	_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
-			return nil // files come and go
+			return nil // files are deleted concurrently
 		}
 		if info, err := entry.Info(); err == nil {
 			each(path, min(info.Size(), info.Sys().(*syscall.Stat_t).Blocks*512))
@@ -113,8 +113,8 @@ func (w *world) recordBaseline() {
 	}
 }
 
-// churnClients lets many short-lived clients come and go. The same processes must then be as small as
-// before.
+// churnClients connects and disconnects many short-lived clients. Afterwards, the brokers must not
+// hold significantly more resources than before.
 func (w *world) churnClients() {
 	const clients, allowance = 120, 75
 	w.makeHealthy(w.live)
@@ -142,7 +142,8 @@ func (w *world) churnClients() {
 	})
 }
 
-// clientResources counts what a client could leave behind. Other descriptors grow with the segments.
+// clientResources counts the goroutines and sockets that a client could leak. Other file
+// descriptors grow with the number of segments.
 func (w *world) clientResources(b *broker) map[string]float64 {
 	counts := map[string]float64{}
 	w.retryUntil(invUsability, func() error {
@@ -158,8 +159,8 @@ func (w *world) clientResources(b *broker) map[string]float64 {
 	return counts
 }
 
-// checkGrowth ends the mirror, and deletes the topics. Once the periods have passed, little may be
-// left of the life, and no alarm that was intended.
+// checkGrowth ends the mirror and deletes the topics. Once the cleanup intervals have passed,
+// little data may remain, and the previously expected alarms must have resolved too.
 func (w *world) checkGrowth() {
 	w.stopApps()
 	w.catchUp()
@@ -189,7 +190,7 @@ func (w *world) checkGrowth() {
 		}
 		return nil
 	})
-	w.sleepFor(aftermath + maxNotifyLag) // for the messages that are on their way
+	w.sleepFor(aftermath + maxNotifyLag) // for the messages in flight
 	w.Lock()
 	clear(w.topics)
 	w.Unlock()
@@ -197,7 +198,7 @@ func (w *world) checkGrowth() {
 	w.makeHealthy(w.standby)
 }
 
-// prune deletes the logs that are set aside. Doctor advises that, but warns only of large ones.
+// prune deletes the stray logs. Doctor recommends that, but warns only about large ones.
 func (w *world) prune() {
 	for _, b := range w.brokers() {
 		w.kctl(b.site, "broker", "prune", fmt.Sprint(b.id), "--yes", "--kept")

@@ -9,13 +9,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// This file judges when the share group gets its jobs: never early, and not again once a broker has
-// confirmed that they are accepted.
+// This file checks the deliveries to the share group, whose records are called jobs. A job is never
+// delivered early, and never again once a broker has confirmed its acceptance.
 
-// shareGroupModel is what the share group's workers were given and told. The ledger's lock guards it.
+// shareGroupModel has the deliveries and acknowledgements of the share group's workers. The model's
+// lock guards it.
 type shareGroupModel struct {
 	delay, retryBackoff time.Duration // before a job's first delivery, and after its release
-	delayedFrom         time.Time     // they hold for the jobs that were written since
+	delayedFrom         time.Time     // both apply to the jobs that were written since then
 	delivered           map[int64]bool
 	acknowledged        map[jobLocation]jobAck
 	problems            []string // not yet reported
@@ -30,7 +31,7 @@ type jobLocation struct {
 	offset    int64
 }
 
-// delivery is a job that a worker has got.
+// delivery is a job that a worker has received.
 type delivery struct {
 	jobLocation
 	session      int
@@ -45,7 +46,7 @@ type jobAck struct {
 	sent, confirmed time.Time
 }
 
-// delaysFor returns the delay and the pause of a job.
+// delaysFor returns the delivery delay and the retry backoff that apply to a job.
 func (q *shareGroupModel) delaysFor(d delivery) (delay, retryBackoff time.Duration) {
 	if d.written.Before(q.delayedFrom) {
 		return 0, 0
@@ -53,7 +54,7 @@ func (q *shareGroupModel) delaysFor(d delivery) (delay, retryBackoff time.Durati
 	return q.delay, q.retryBackoff
 }
 
-// checkDelivery lists what is wrong with a delivery.
+// checkDelivery lists the problems with a delivery.
 func (q *shareGroupModel) checkDelivery(d delivery) (problems []string) {
 	const rounding, inFlight = 20 * time.Millisecond, 100 * time.Millisecond
 	fail := func(what string, after time.Time) {
@@ -66,10 +67,11 @@ func (q *shareGroupModel) checkDelivery(d delivery) (problems []string) {
 	}
 	switch last, ok := q.acknowledged[d.jobLocation]; {
 	case !ok:
-	// If the lock may have run out before the answer, the client may have fetched the job again by
-	// then. That excuse ends with the client.
+	// If the lock may have expired before the acknowledgement, the client may already have fetched
+	// the job again. This exemption applies only to the same client.
 	case last.session == d.session && last.confirmed.Sub(d.written) > delay+shareLockDuration-rounding:
-	// A lock also ends with its leader or connection. What the client has fetched then comes at once.
+	// A lock also ends when its leader changes or its connection closes. A job that the client has
+	// prefetched since then is delivered immediately.
 	case last.session == d.session && last.accepted && !last.repeated && d.got.Sub(last.confirmed) < inFlight:
 	case last.accepted:
 		fail("again although it is accepted", last.confirmed)
@@ -79,15 +81,17 @@ func (q *shareGroupModel) checkDelivery(d delivery) (problems []string) {
 	return problems
 }
 
-// clearJobAcks lets each job come again until it is answered anew. That follows a reset, and a
-// change of sites, because a mirror copies only the group's start offsets.
+// clearJobAcks allows each job to be delivered again until it is next acknowledged. It is called
+// after an offset reset, and after a site switch, because a mirror copies only the group's start
+// offsets.
 func (l *model) clearJobAcks() {
 	l.Lock()
 	defer l.Unlock()
 	clear(l.queue.acknowledged)
 }
 
-// runShareConsumer is a member of a share group. It mostly waits for jobs, so that it knows when they come.
+// runShareConsumer runs a member of the share group. It spends most of its time polling, so that it
+// knows when jobs arrive.
 func (s *session) runShareConsumer() {
 	var rejected atomic.Bool
 	cl := newClient(s.options(kgo.ShareGroup(s.name), kgo.ConsumeTopics(jobs),
@@ -99,7 +103,7 @@ func (s *session) runShareConsumer() {
 		records := cl.PollFetches(s.stopping).Records()
 		acks := s.checkDeliveries(records)
 		if s.rng.IntN(4) == 0 {
-			sleep(s.stopping, 2*writeInterval) // so that faults and steps find them locked
+			sleep(s.stopping, 2*writeInterval) // so that faults and steps occur while they are locked
 		}
 		sent := time.Now()
 		for i, r := range records {
@@ -115,7 +119,8 @@ func (s *session) runShareConsumer() {
 	}
 }
 
-// checkDeliveries judges the jobs that have just come, and decides on each.
+// checkDeliveries checks the jobs that have just arrived, and decides whether to accept or release
+// each.
 func (s *session) checkDeliveries(records []*kgo.Record) (acks []jobAck) {
 	got, q := time.Now(), &s.w.queue
 	s.w.Lock()
@@ -141,7 +146,7 @@ func (s *session) recordAcks(acks []jobAck, sent time.Time) {
 	s.w.tally.add(workHeading, s.name, len(acks))
 }
 
-// checkJobs reports what the workers have found.
+// checkJobs reports the problems that the workers have found.
 func (w *world) checkJobs() {
 	w.Lock()
 	defer w.Unlock()
@@ -151,9 +156,9 @@ func (w *world) checkJobs() {
 
 func TestJobsAreNotDeliveredEarlyOrAfterAcceptance(t *testing.T) {
 	for what, c := range map[string]struct {
-		written, acknowledged, got int // seconds; 0 for no answer
+		written, acknowledged, got int // seconds; 0 for no acknowledgement
 		accepted                   bool
-		session                    int // the answer is of session 0
+		session                    int // the acknowledgement is from session 0
 		want                       string
 	}{
 		"after its delay":           {10, 0, 12, false, 0, ""},

@@ -32,17 +32,18 @@ func TestMain(m *testing.M) {
 	os.Exit(network.Main(m, 0))
 }
 
-// soakRun is one run of the test. It has more than one world only after a dead end.
+// soakRun is one run of the soak test. It uses a further world only if a violation has aborted the
+// previous one.
 type soakRun struct {
 	*plan
 	*starvationMeter
 	stealTime       *starvationMeter
-	binaryUnderTest string    // the binary under test
-	minEnd          time.Time // until when it goes on in any case
-	maxEnd          time.Time // by when all that it requires must have occurred
+	binaryUnderTest string    // the path of kctl
+	minEnd          time.Time // it runs at least until then
+	maxEnd          time.Time // all requirements must have occurred by then
 	stopsAt         func(violation) bool
 	violations      []violation
-	inconclusive    string // what the machine's starvation has kept from being judged
+	inconclusive    string // what could not be checked because the machine starved the test
 }
 
 func newSoakRun(t *testing.T, subject, requirements string, least time.Duration) *soakRun {
@@ -85,7 +86,8 @@ func TestSoakWithUpgrades(t *testing.T) {
 	}
 }
 
-// run lives in one world. After a dead end, a world with the next seed takes the rest.
+// run runs one world. If a violation aborts it, a world with the next seed covers the remaining
+// requirements.
 func (l *soakRun) run(t *testing.T, seed uint64) {
 	for left := len(l.missing()[stepsHeading]) + 1; ; seed++ {
 		var completed bool
@@ -106,20 +108,20 @@ func (l *soakRun) run(t *testing.T, seed uint64) {
 	}
 }
 
-// abortWorld is the value of the panic that leaves a world.
+// abortWorld is the value of the panic that ends a world early.
 type abortWorld struct{}
 
-// machineWasSlow reports whether the machine may be why something has taken too long since then.
+// machineWasSlow reports whether the machine may have caused a delay since the given time.
 func (l *soakRun) machineWasSlow(since time.Time) bool {
 	return l.starved(since) || l.stealTime.starved(since)
 }
 
-// stoppedEarly reports whether the life ends before its time.
+// stoppedEarly reports whether the run must end before it is complete.
 func (l *soakRun) stoppedEarly() bool {
 	return l.inconclusive != "" || len(l.violations) > 0 && l.stopsAt(l.violations[len(l.violations)-1])
 }
 
-// runToEnd takes a world from its first start to its end.
+// runToEnd takes a world through its setup, its rounds and its final steps.
 func (w *world) runToEnd() {
 	w.setUp()
 	for (len(w.missing(roundHeadings...)) > 0 || time.Now().Before(w.minEnd)) && time.Now().Before(w.maxEnd) {
@@ -133,8 +135,8 @@ func (w *world) runToEnd() {
 	w.checkBrokerLogs()
 }
 
-// nextProcedure prefers what has not occurred yet. Once the time is up it takes no other procedure,
-// but for those that lead to where the missing ones apply.
+// nextProcedure prefers a procedure that has not occurred yet. Once the minimum time is over, it
+// repeats a procedure only to reach a state in which the missing ones apply.
 func (w *world) nextProcedure() (step, bool) {
 	procedure, ok := w.nextStep(procedures(), true)
 	switch back := w.nextFailbackStep(); {
@@ -144,7 +146,7 @@ func (w *world) nextProcedure() (step, bool) {
 		return procedure, true
 	case time.Now().Before(w.minEnd):
 		return w.nextStep(procedures(), false)
-	case slices.Contains(w.missing()[stepsHeading], "return"): // a failover has led back in its place
+	case slices.Contains(w.missing()[stepsHeading], "return"): // a failover has led back to the main site instead
 		return w.nextStep(siteSwitches(), false)
 	}
 	return step{}, false
@@ -172,7 +174,8 @@ func (w *world) round() {
 	w.settle()
 }
 
-// nextStep draws a required step that applies now, and with fresh one that has not occurred yet.
+// nextStep picks a random required step that applies now. With fresh, it picks only among those
+// that have not occurred yet.
 func (w *world) nextStep(all []step, fresh bool) (step, bool) {
 	w.rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	for _, s := range all {
@@ -183,7 +186,8 @@ func (w *world) nextStep(all []step, fresh bool) (step, bool) {
 	return step{}, false
 }
 
-// nextFailbackStep returns the next step towards a live main site with a standby, if it is not so.
+// nextFailbackStep returns the next step towards a live main site with a standby, or nil if that is
+// the current state.
 func (w *world) nextFailbackStep() *step {
 	for _, s := range failbackSteps() {
 		if s.applies(w) {
@@ -193,13 +197,13 @@ func (w *world) nextFailbackStep() *step {
 	return nil
 }
 
-// runStep takes a step, and starts the applications that it has stopped.
+// runStep runs a step, and restarts the applications that the step has stopped.
 func (w *world) runStep(s step) {
 	w.runAndCount(stepsHeading, s)
 	w.startApps()
 }
 
-// runAndCount takes a step and counts it.
+// runAndCount runs a step, and counts it under the heading.
 func (w *world) runAndCount(heading string, s step) {
 	defer func() {
 		w.protected = nil

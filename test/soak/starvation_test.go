@@ -8,8 +8,8 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-// starvationMeter measures how long the machine keeps the test itself waiting. The brokers share that
-// machine, so they have then waited as well, and their slowness is no fault of theirs.
+// starvationMeter measures how long the machine keeps the test itself from running. The brokers
+// share that machine, so they were delayed too, and their slowness is then not a violation.
 type starvationMeter struct {
 	mu     sync.Mutex
 	delays []schedulingDelay
@@ -33,11 +33,11 @@ func watchSchedulingDelay(t *testing.T) *starvationMeter {
 	})
 }
 
-// watchStealTime measures the time that a hypervisor gives to other machines. It takes that in slices
-// too short for watchSchedulingDelay, so it only slows the brokers' work down.
+// watchStealTime measures the CPU time that a hypervisor gives to other machines. Those slices are
+// too short for watchSchedulingDelay to notice, so they only slow the brokers' work down.
 func watchStealTime(t *testing.T) *starvationMeter {
 	system, err := procfs.NewDefaultFS()
-	if err != nil { // other systems than Linux do not tell
+	if err != nil { // only Linux reports it
 		return &starvationMeter{}
 	}
 	total := func() time.Duration { // what the average core has lost
@@ -55,7 +55,7 @@ func watchStealTime(t *testing.T) *starvationMeter {
 	})
 }
 
-// sampleLostTime notes after each nap how much time was lost since the last one.
+// sampleLostTime periodically records how much time was lost since the last sample.
 func sampleLostTime(t *testing.T, sampleInterval time.Duration, lost func() time.Duration) *starvationMeter {
 	h := &starvationMeter{}
 	var watching sync.WaitGroup
@@ -73,7 +73,7 @@ func sampleLostTime(t *testing.T, sampleInterval time.Duration, lost func() time
 }
 
 func (h *starvationMeter) lost(since time.Time) (sum time.Duration) {
-	time.Sleep(time.Millisecond) // a wait that has just ended may not be noted yet
+	time.Sleep(time.Millisecond) // a delay that has just ended may not be recorded yet
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, w := range h.delays {

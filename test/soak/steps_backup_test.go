@@ -20,7 +20,7 @@ const restoredTopic = "restored"
 
 type backup struct {
 	Name, State string
-	requestedAt time.Time // it has all that was known then
+	requestedAt time.Time // it has everything that was acknowledged by then
 }
 
 // backUp makes a complete backup, which stays until it is deleted.
@@ -45,8 +45,8 @@ func (w *world) backUp() (b backup) {
 	return b
 }
 
-// loseObjects deletes some objects from the store. The first backup that the cluster calls good,
-// once it must have noticed, is restored.
+// loseObjects deletes some objects from the store. It waits until the cluster must have noticed,
+// and then restores the first backup that the cluster reports as good.
 func (w *world) loseObjects() {
 	const listingTime = 8 * time.Second
 	var names []string
@@ -99,8 +99,8 @@ func (w *world) dropBackups() {
 	}
 }
 
-// restore runs a restore until it is done, and returns its notes. After an interruption the brokers
-// go on with it.
+// restore retries a restore until it is done, and returns its output. If the command is
+// interrupted, the brokers continue the restore.
 func (w *world) restore(s *site, args ...string) (output string) {
 	args = slices.Concat([]string{"backup", "restore", "--yes"}, args)
 	w.logStep("%s: kctl %s", s.name, strings.Join(args, " "))
@@ -116,7 +116,7 @@ func (w *world) restore(s *site, args ...string) (output string) {
 	return output
 }
 
-// restoreDeleted deletes a topic, and brings it back.
+// restoreDeleted deletes a topic, and restores it from a backup.
 func (w *world) restoreDeleted() {
 	name := pick(w.rng, changeableTopics...)
 	w.stopApps(name)
@@ -166,8 +166,9 @@ func (w *world) drillNewBackup() {
 	w.dropBackups()
 }
 
-// verifyBackup holds `kctl backup verify` to a backup that has been restored. It must call that
-// intact, but not through an endpoint that lacks one of its objects.
+// verifyBackup checks `kctl backup verify` with a backup that has been restored successfully. The
+// command must report it as intact, but must fail through an endpoint that hides one of its
+// objects.
 func (w *world) verifyBackup(b backup) {
 	demand := func(status int, backup string, flags ...string) {
 		w.logStep("main: kctl backup verify, of a backup that %s", backup)
@@ -184,7 +185,7 @@ func (w *world) verifyBackup(b backup) {
 		})
 	}
 	demand(0, "can be restored")
-	var hidden atomic.Value // the first data object that is asked for
+	var hidden atomic.Value // the first data object that is requested
 	endpoint := w.serve(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
 		path := r.URL.Path
 		if strings.HasSuffix(path, ".piece") && (hidden.CompareAndSwap(nil, path) || hidden.Load() == path) {
@@ -204,7 +205,7 @@ func (w *world) verifyBackup(b backup) {
 }
 
 // drill restores the whole main site into a scratch broker. That broker does not compact, so that
-// the judge sees what the backup holds.
+// the checker sees exactly what the backup holds.
 func (w *world) drill(choose func() backup) {
 	keys := slices.DeleteFunc(slices.Clone(w.store), func(s string) bool { return s == "karst.store="+s3test.URL })
 	scratch := w.newSite(drillSite, mainRacks[:1], append(keys, "log.cleaner.enable=false")...)

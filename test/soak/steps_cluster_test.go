@@ -36,7 +36,8 @@ func (w *world) restart() {
 	}
 }
 
-// expectPartitions is expect for the number of the main site's partitions that match.
+// expectPartitions requires that, after a command, some or none of the main site's partitions
+// match.
 func (w *world) expectPartitions(done commandResult, some bool, what string, match func(kadm.PartitionDetail) bool) {
 	w.expectEffect(w.main, done, func(ctx context.Context, cl *kgo.Client) error {
 		all, err := readPartitions(ctx, cl)
@@ -70,7 +71,7 @@ func (w *world) removeBroker() {
 	w.destroyMachine(b)
 }
 
-// drainBroker takes a broker that leads, which a short while after a fault not all do.
+// drainBroker picks a broker that leads a partition. Shortly after a fault, not all brokers do.
 func (w *world) drainBroker() {
 	var b *broker
 	w.retryUntil(invUsability, func() error {
@@ -92,8 +93,8 @@ func (w *world) drainBroker() {
 	})
 }
 
-// rotate replaces a secret between brokers, who read the files where the command writes them. shown
-// tells what a broker uses, which must differ afterwards.
+// rotate replaces an inter-broker secret. The brokers read the files that the command writes. shown
+// returns the secret that a broker uses, which must differ afterwards.
 func (w *world) rotate(secret string, shown func(context.Context, *broker) (string, error)) {
 	before := map[*broker]string{}
 	for _, b := range w.live.brokers {
@@ -117,7 +118,7 @@ func (w *world) rotate(secret string, shown func(context.Context, *broker) (stri
 	})
 }
 
-// rotateCA looks at who has signed the certificate of the cluster port.
+// rotateCA compares the issuer of the cluster port's certificate.
 func (w *world) rotateCA() {
 	w.rotate("ca", func(ctx context.Context, b *broker) (issuer string, err error) {
 		dialer := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}
@@ -129,7 +130,7 @@ func (w *world) rotateCA() {
 	})
 }
 
-// rotateGossipKey looks at the brokers' files, because no client takes part in gossip.
+// rotateGossipKey compares the brokers' key files, because no client takes part in gossip.
 func (w *world) rotateGossipKey() {
 	w.rotate("gossip-key", func(_ context.Context, b *broker) (string, error) {
 		key, err := os.ReadFile(filepath.Join(w.certs(b.site), b.address, "gossip.key"))
@@ -137,8 +138,8 @@ func (w *world) rotateGossipKey() {
 	})
 }
 
-// fillMetadataLog makes Raft take a snapshot and trim its log. No setting shortens that period,
-// which ends after 16 MiB of changes.
+// fillMetadataLog makes Raft take a snapshot and truncate its log. That happens after 16 MiB of
+// changes, and no setting lowers the threshold.
 func (w *world) fillMetadataLog() {
 	w.logStep("%s: change a large setting again and again", w.live.name)
 	const changes, perClient = 600, 20

@@ -33,10 +33,12 @@ func (w *world) replaceDisk(b *broker) {
 	w.start(b)
 }
 
-// Only the brokers' own default keeps the records of the annals.
+// The topic annals has no retention setting, so only the brokers' configured default keeps its
+// records.
 const annals, longRetention, defaultRetention = "annals", "log.retention.hours=8760", "log.retention.hours=168"
 
-// replaceWithDefaultRetention replaces the leader of the annals with a broker that has Kafka's default retention.
+// replaceWithDefaultRetention replaces the leader of the topic annals with a broker that has
+// Kafka's default retention.
 func (w *world) replaceWithDefaultRetention() {
 	w.makeHealthy(w.main)
 	w.kctl(w.main, "config", "unset", "topic", annals, "retention.ms", "--yes") // a mirror may have stored it
@@ -83,8 +85,8 @@ func (w *world) replaceWithDefaultRetention() {
 	w.start(b)
 }
 
-// snapshot copies the data of a broker while it is stopped, and lets the copy age. It returns what
-// puts the copy back.
+// snapshot copies the data of a broker while it is stopped, and then writes more records. It
+// returns a function that restores the copy.
 func (w *world) snapshot(b *broker) (putBack func()) {
 	older := filepath.Join(b.machine, "older")
 	w.makeHealthy(w.main)
@@ -95,7 +97,7 @@ func (w *world) snapshot(b *broker) (putBack func()) {
 	w.writeNotes(20)
 	return func() {
 		w.logStep("FAULT older disk: %s", b)
-		w.shell(`rm -r "$1"; mv "$2" "$1"; sync -f "$1"`, b.Data, older) // or a later power cut would damage it
+		w.shell(`rm -r "$1"; mv "$2" "$1"; sync -f "$1"`, b.Data, older) // a later power loss would otherwise corrupt it
 	}
 }
 
@@ -107,8 +109,9 @@ func (w *world) rollBackDisk() {
 	w.start(b)
 }
 
-// restartSiteWithOlderDisk stops the whole site, one broker after the other. Voters go last, so the last one is
-// left alone in each ISR that allows it. That one comes back older, and so starts last.
+// restartSiteWithOlderDisk stops the whole site, one broker after the other. The voters stop last,
+// so the last one is left alone in each ISR that allows it. That broker gets an older disk, and
+// therefore starts last.
 func (w *world) restartSiteWithOlderDisk() {
 	w.makeHealthy(w.main)
 	type server struct {
@@ -139,8 +142,9 @@ func (w *world) restartSiteWithOlderDisk() {
 	})
 }
 
-// loseSitePower cuts the power of all machines. Without fsync the last second may be lost, so the
-// applications then end a while before. The notes always have fsync.
+// loseSitePower simulates a power loss on all machines of the main site. Without fsync, the last
+// second of writes may be lost, so in that case the applications stop a while earlier. The notes
+// topic always uses fsync.
 func (w *world) loseSitePower() {
 	w.makeHealthy(w.main)
 	if !w.usesFsync {
@@ -159,8 +163,9 @@ func (w *world) loseSitePower() {
 	})
 }
 
-// allowingLossAlarms runs something after which the cluster cannot know whether it has lost records.
-// It may say so, until the operator has followed its advice. The ledger still gives up nothing.
+// allowingLossAlarms runs an action after which the cluster cannot know whether it has lost
+// records. The cluster may report a possible loss until the operator has applied the fix. The model
+// still requires every record.
 func (w *world) allowingLossAlarms(do func()) {
 	w.lossAlarmWindows = append(w.lossAlarmWindows, interval{time.Now(), time.Now().Add(time.Hour)})
 	do()

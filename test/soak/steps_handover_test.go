@@ -23,7 +23,8 @@ var mayLoseAcks1 = map[string]time.Duration{
 	"failed to transfer partition leadership": 0, "some partitions will have no leader": 0,
 }
 
-// warnsOfAcks1 reports whether a broker's log excuses a loss since the given time.
+// warnsOfAcks1 reports whether a broker's log has a warning that explains a loss since the given
+// time.
 func warnsOfAcks1(text string, since time.Time) bool {
 	for line := range strings.Lines(text) {
 		for warning, omitted := range mayLoseAcks1 {
@@ -65,7 +66,7 @@ func (w *world) handOver() {
 	w.reportViolations(invDurability, s.name, problems...)
 }
 
-// produceWithAcks1 writes to the probe's topic until stop is called, which returns the acknowledged
+// produceWithAcks1 writes to the probe topic until stop is called, which returns the acknowledged
 // records.
 func (w *world) produceWithAcks1(s *site) (stop func() []*kgo.Record) {
 	ctx, cancel := context.WithCancel(w.t.Context())
@@ -92,7 +93,7 @@ func (w *world) produceWithAcks1(s *site) (stop func() []*kgo.Record) {
 }
 
 // checkAcks1 checks that each record is at its acknowledged offset, unless retention has deleted
-// that offset or readers cannot see it yet.
+// that offset or consumers cannot see it yet.
 func checkAcks1(acked []*kgo.Record, logs []log) (checked int, problems []string) {
 	for _, r := range acked {
 		l := logs[r.Partition]

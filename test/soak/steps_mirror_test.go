@@ -15,13 +15,13 @@ import (
 	"github.com/karstlog/karst/test/internal/network"
 )
 
-// A mirror has the name of the site that it copies, as in docs/standby.md.
+// A mirror is named after its source site, as in docs/standby.md.
 
 type mirrorStatus struct {
 	Topics []struct{ Name, State string }
 }
 
-// recreateMirror makes the other site a copy of the live one, after a failover or a cut-over.
+// recreateMirror makes the other site mirror the live one, after a failover or a cutover.
 func (w *world) recreateMirror() {
 	if w.other.lost {
 		w.logStep("%s is back", w.other.name)
@@ -48,8 +48,9 @@ func (w *world) deleteMirror(s *site, name string) {
 	}
 }
 
-// repairMirror treats failed partitions as the manual says: it deletes the copies of deleted topics,
-// and recovers the others. It also recovers if the last attempt to use the mirror has advised that.
+// repairMirror handles failed partitions as the manual describes: it deletes the mirror topics of
+// deleted topics, and recovers the others. It also runs the recovery if the error of the last
+// mirror command recommended it.
 func (w *world) repairMirror(last error) error {
 	status := w.runKctl(w.other, "mirror", "status", w.live.name, "-o", "json")
 	if status.status != 0 {
@@ -73,7 +74,7 @@ func (w *world) repairMirror(last error) error {
 	args := []string{"mirror", "recover", w.live.name, "--yes", "-o", "json"}
 	a := w.runKctl(w.other, args...)
 	if a.status != 0 && strings.Contains(a.stderr, "--discard-older") {
-		a = w.runKctl(w.other, append(args, "--discard-older")...) // the ledger gives up nothing for it
+		a = w.runKctl(w.other, append(args, "--discard-older")...) // the model still requires every record
 	}
 	if a.status != 0 {
 		return a.err()
@@ -86,10 +87,11 @@ func (w *world) repairMirror(last error) error {
 	return nil
 }
 
-// catchUp waits until the mirror says that it has caught up, and holds the copy to that.
+// catchUp waits until the mirror reports that it has caught up, and checks that this is true.
 func (w *world) catchUp() { w.catchUpFrom(siteView{}) }
 
-// catchUpFrom also demands that the copy has kept what it had before it was adopted.
+// catchUpFrom also requires that the mirror topics have kept the records that they had before the
+// mirror adopted them.
 func (w *world) catchUpFrom(before siteView) {
 	if !w.mirrored {
 		return
@@ -125,8 +127,8 @@ func (w *world) catchUpFrom(before siteView) {
 	}
 }
 
-// letMirrorPoll returns a time that the mirror's next word covers. It knows the source as of its
-// last poll, which is old while a fault hides the source.
+// letMirrorPoll returns a time that the mirror's next status covers. The status reflects the
+// mirror's last poll of the source, which is stale while a fault makes the source unreachable.
 func (w *world) letMirrorPoll() (since time.Time) {
 	for w.fault != nil || time.Now().Before(w.tcpRecoveredAt) {
 		w.sleepFor(50 * time.Millisecond)
@@ -136,9 +138,10 @@ func (w *world) letMirrorPoll() (since time.Time) {
 	return since
 }
 
-// checkMirror cuts the source off, so that nothing more arrives, and reads the copy.
+// checkMirror isolates the source, so that no more records arrive, and then reads and checks the
+// mirror topics.
 func (w *world) checkMirror(reportedStatus string, since time.Time) (v siteView) {
-	before := w.nemesis // this is no fault that excuses anything later
+	before := w.nemesis // this isolation must not exempt anything later
 	w.due = time.Time{}
 	w.beginFault((*world).isolateSource, nil)
 	w.logStep("%s: %s", w.other.name, reportedStatus)
@@ -170,8 +173,9 @@ func (w *world) isolateSource(*broker) (heal func()) {
 	return func() { runConcurrently(heals...) }
 }
 
-// makeMirrorLag keeps a mirror behind, with two commands that begin and end that. Any good word in
-// between is held against the copy.
+// makeMirrorLag makes a mirror fall behind with the command hold, and lets it catch up with the
+// command release. If the mirror reports in between that it has caught up or is equal, that report
+// is checked.
 func (w *world) makeMirrorLag(hold, release []string, effect clientWork) {
 	w.catchUp()
 	done := w.kctl(w.other, hold...)
@@ -245,9 +249,9 @@ func (w *world) verifyMirror() error {
 	return nil
 }
 
-// failOver loses the live site. The other one has been away before, so it lacks the last records,
-// offsets and permissions, which may be in a backup. Afterwards the operator trims some records, of
-// which the lost site then has the only copy.
+// failOver kills the live site and fails over. The other site has been down before, so it is
+// missing the last records, offsets and permissions, which may be in a backup. Afterwards the
+// operator trims some records, of which the failed site then has the only copy.
 func (w *world) failOver() {
 	w.catchUp()
 	away := randomSeconds(w.rng, 1, 8)
@@ -281,14 +285,14 @@ func (w *world) cutOver() {
 	w.retryUntil(invRecovery, func() error {
 		err := w.runKctl(w.other, args...).err()
 		if err != nil {
-			_ = w.repairMirror(err) // the next attempt tells
+			_ = w.repairMirror(err) // the next attempt shows whether it worked
 		}
 		return err
 	})
 	w.switchSites(false)
 }
 
-// switchSites judges the site that has just been opened, and gives it to the clients.
+// switchSites checks the site that has just become writable, and switches the clients to it.
 func (w *world) switchSites(failover bool) {
 	w.live, w.other, w.mirrored = w.other, w.live, false
 	w.clearJobAcks()
@@ -316,7 +320,7 @@ func (w *world) switchSites(failover bool) {
 	w.Unlock()
 	w.kctl(w.live, "schema", "adopt")
 	w.retryUntil(invAccurateStatus, func() error { return w.registerSchemaAt(w.live) })
-	for _, name := range w.topicNames() { // a failover drops the policies that are pending
+	for _, name := range w.topicNames() { // a failover drops pending policy changes
 		if t := w.topics[name]; len(t.policies) > 1 {
 			w.applyPolicy(t)
 		}

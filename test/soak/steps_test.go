@@ -55,7 +55,8 @@ func (p cleanupPolicy) settings() map[string]string {
 
 var tiering = map[string]string{"remote.storage.enable": "true", "local.retention.ms": "3000"}
 
-// configure runs `kctl topic create` or `alter` with some settings, which must show at once.
+// configure runs `kctl topic create` or `alter` with some settings, which must be visible
+// immediately.
 func (w *world) configure(t *topic, settings map[string]string, args ...string) {
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		args = append(args, "-c", name+"="+settings[name])
@@ -74,7 +75,8 @@ func (w *world) applyPolicy(t *topic) {
 	w.configure(t, t.policy().settings(), "topic", "alter", t.name)
 }
 
-// createTopic draws a topic's settings. Only the main site has a store to tier it to.
+// createTopic creates a topic with random settings. Only the main site has an object store for
+// tiering.
 func (w *world) createTopic(name string) {
 	t := newTopic(name, 2, w.randomPolicy(name))
 	args, settings := []string{"topic", "create", name, "-p", "2"}, t.policy().settings()
@@ -137,12 +139,12 @@ func (w *world) setUp() {
 	w.recordBaseline()
 }
 
-// delayJobs draws how long the share group's records wait.
+// delayJobs sets a random delivery delay and retry backoff for the share group.
 func (w *world) delayJobs() {
 	rng := rand.New(rand.NewPCG(w.seed, math.MaxUint64))
 	draw := func(choices ...time.Duration) time.Duration { return pick(rng, choices...) * time.Millisecond }
 	retryBackoff, longest, delay := draw(0, 50, 300), draw(300, 1000), draw(0, 200, 1500)
-	if *withMutants { // no seed may hide that a binary drops the delay
+	if *withMutants { // every seed must detect a mutant that ignores the delay
 		delay = 1500 * time.Millisecond
 	}
 	w.kctl(w.live, "config", "set", "group", shareGroup, "karst.share.retry.backoff.ms="+ms(retryBackoff),
@@ -152,7 +154,7 @@ func (w *world) delayJobs() {
 	w.queue.delay, w.queue.retryBackoff, w.queue.delayedFrom = delay, retryBackoff, time.Now().Add(metadataLag)
 }
 
-// bounds returns where a partition begins, and how far it is committed.
+// bounds returns the log start offset and the last stable offset of a partition.
 func (w *world) bounds(name string, p int32) (start, end int64) {
 	w.retryUntil(invUsability, func() error {
 		return w.withClient(w.live, admin, func(ctx context.Context, cl *kgo.Client) error {
@@ -187,7 +189,7 @@ func (w *world) trimBefore(name string, p int32, before int64) {
 
 var trimCommand = regexp.MustCompile(`topic trim (\S+) --before-offset[ =](\d+):(\d+)`)
 
-// recordTrim gives up the records that a command line is about to trim, if it does.
+// recordTrim updates the model if a command line is about to trim records.
 func (w *world) recordTrim(line string) {
 	m := trimCommand.FindStringSubmatch(line)
 	if m == nil || w.topics[m[1]] == nil {
@@ -200,7 +202,7 @@ func (w *world) recordTrim(line string) {
 	t := w.topics[m[1]]
 	t.maxLogStart[int32(p)], t.trimmed = max(t.maxLogStart[int32(p)], before), true
 	t.mirrorEqual = interval{}
-	if t.name == payments { // a fix has given up records whose objects are lost
+	if t.name == payments { // a fix has discarded records whose objects are lost
 		w.exactlyOnceFrom = w.values + 1
 	}
 }
@@ -231,8 +233,8 @@ func (w *world) groupsWithFreshOffsets() (names []string) {
 	return names
 }
 
-// changeGroup stops a group, and runs a command that changes its offsets. note enters in the ledger
-// what the command has said.
+// changeGroup stops a group, and runs a command that changes its offsets. note updates the model
+// from the command's output.
 func (w *world) changeGroup(note func(group string, done commandResult), verb string, flags ...string) {
 	group := pick(w.rng, w.groupsWithFreshOffsets()...)
 	w.stopApps(group)
@@ -273,7 +275,7 @@ func (w *world) rewindGroup() {
 	}, "reset", "--to", "start", "-o", "json")
 }
 
-// topicsWithout lists the topics for which the guest's permission does not have a value.
+// topicsWithout lists the topics for which the guest's permission does not have the given value.
 func (w *world) topicsWithout(value string) (topics []string) {
 	w.Lock()
 	defer w.Unlock()
@@ -289,7 +291,8 @@ func canSetPermission(value string) func(*world) bool {
 	return func(w *world) bool { return len(w.topicsWithout(value)) > 0 }
 }
 
-// setPermission changes what the guest may do, which must show at once.
+// setPermission returns a step that grants or revokes a permission of the guest. The change must be
+// visible immediately.
 func setPermission(value string) func(*world) {
 	return func(w *world) {
 		resource, args := pick(w.rng, w.topicsWithout(value)...), []string{"acl", "delete", "--yes", "--if-exists"}
@@ -340,10 +343,12 @@ type token struct {
 	made         time.Time
 }
 
-// badAuthInterval is so long that the brokers take each for a slip, and rightly raise no alarm.
+// badAuthInterval is so long that the brokers treat each failed authentication as an isolated
+// mistake, and correctly raise no alarm.
 const badAuthInterval = 2 * time.Minute
 
-// useTokens makes a delegation token, which must work. The last one must not, if it has expired.
+// useTokens creates a delegation token, which must work. The previous token must be rejected if it
+// has expired.
 func (w *world) useTokens() {
 	authenticate := func(t token) error {
 		return w.withClient(t.site, scram.Auth{User: t.ID, Pass: t.Password, IsToken: true},
@@ -369,7 +374,8 @@ func (w *world) useTokens() {
 	}
 }
 
-// recreateTopic deletes a topic and creates it again. The copy must be recovered before a failover.
+// recreateTopic deletes a topic and creates it again. The mirror topic must be recovered before a
+// failover.
 func (w *world) recreateTopic() {
 	name := pick(w.rng, changeableTopics...)
 	w.deleteTopic(name)

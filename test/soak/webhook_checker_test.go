@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-// This file judges the messages that a site has sent to its webhook. The brokers keep their default
-// times for that, because those decide whether routine work wakes a person.
+// This file checks the messages that a site has sent to its webhook. The brokers keep their default
+// notification delays, because those determine whether routine work pages an operator.
 
 const (
-	// notifyDelay is how long a problem lasts before it is told.
+	// notifyDelay is how long a problem must last before it is reported.
 	notifyDelay = time.Minute
 	// aftermath is how long a fault's effects may outlast it.
 	aftermath = 20 * time.Second
-	// maxNotifyLag is how long a message may take after its cause is gone.
+	// maxNotifyLag is how late a message may arrive after its cause has ended.
 	maxNotifyLag = time.Minute
 )
 
@@ -38,7 +38,7 @@ func (f reportedFinding) key() string {
 	return strings.Join([]string{f.ID, subject, f.Group, f.Mirror, f.Incident}, "/")
 }
 
-// cause is something that the story has done to a site, and that explains some findings.
+// cause is something that the test has done to a site, and that explains some findings.
 type cause struct {
 	interval
 	explains func(reportedFinding) bool
@@ -65,7 +65,8 @@ type inbox struct {
 	crashes  []time.Time // of controllers
 }
 
-// checkMessages lists what is wrong with the messages, and the findings whose end has not been told.
+// checkMessages lists the problems in the messages, and the findings that have not been reported as
+// resolved.
 func (in *inbox) checkMessages() (problems []string, open map[string]reportedFinding) {
 	open, arrived := map[string]reportedFinding{}, map[string]time.Time{}
 	for _, m := range in.messages {
@@ -103,7 +104,8 @@ func (in *inbox) checkMessages() (problems []string, open map[string]reportedFin
 	return problems, open
 }
 
-// crashedBetween allows for a first message that was on its way during the crash.
+// crashedBetween reports whether a controller crashed between two messages. It allows for a first
+// message that was in flight during the crash.
 func (in *inbox) crashedBetween(first, second time.Time) bool {
 	return slices.ContainsFunc(in.crashes, func(at time.Time) bool {
 		return at.After(first.Add(-requestTimeout)) && at.Before(second)

@@ -20,9 +20,10 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// This file holds the product to claim 8. It receives each site's messages, notes what in the story
-// may explain one, and has a client refused. Restarts, moves of replicas, deployments, port checks
-// and brief faults explain nothing, so any message that they cause refutes the claim.
+// This file checks invariant 8. It receives each site's webhook messages, records which of the
+// test's actions may explain a message, and runs a client whose requests are rejected. Restarts,
+// reassignments, deployments, port checks and brief faults explain nothing, so any message that
+// they cause violates the invariant.
 
 const (
 	forbiddenTopic        = "payroll" // the guest may not write to it
@@ -31,8 +32,8 @@ const (
 	rejectedFinding       = "clients-refused"
 )
 
-// lingeringEffects has the steps whose effects last until their round has settled, and the findings about
-// those.
+// lingeringEffects maps the steps whose effects last until their round has settled to the findings
+// that they explain.
 var lingeringEffects = map[string]func(reportedFinding) bool{
 	"restore a good backup after a loss":  withPrefix("archive-", "backup-", "readers-stuck", "sweep-", "mirror-"),
 	"maintenance ends with an older disk": withPrefix(lossFinding, "stray-logs"),
@@ -44,17 +45,17 @@ var lingeringEffects = map[string]func(reportedFinding) bool{
 	"restore a deleted topic":             withPrefix("mirror-"),
 }
 
-// webhook is a site's receiver.
+// webhook receives the notifications of one site.
 type webhook struct {
 	inbox
 	url              string
 	activeCauses     map[string]*cause        // by name
-	expectedFindings map[reportedFinding]bool // what was intended when it was told
-	disturbed        time.Time                // when a broker was last away or hurt
+	expectedFindings map[reportedFinding]bool // whether a finding was expected when it was reported
+	disturbed        time.Time                // when a broker was last down or had a fault
 
 	mu         sync.Mutex
 	unread     []message
-	rejections interval // in which the guest's writes were refused without a break
+	rejections interval // in which the guest's writes were rejected continuously
 }
 
 func (w *world) newWebhook() *webhook {
@@ -77,7 +78,7 @@ func (h *webhook) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 	h.unread = append(h.unread, m)
 }
 
-// updateCause begins, prolongs or ends a cause.
+// updateCause begins, extends or ends a cause.
 func (h *webhook) updateCause(name string, holds bool, explains func(reportedFinding) bool) {
 	if holds && h.activeCauses[name] == nil {
 		h.activeCauses[name] = &cause{interval{from: time.Now()}, explains}
@@ -98,7 +99,8 @@ func (w *world) isExpectedFinding(f reportedFinding) bool {
 	return !isRejection(f) && !isDeployed(f) && w.expectsFinding(proc.Finding{ID: f.ID, Subject: f.Subject, Evidence: f.Evidence})
 }
 
-// watchMessages notes what is done to the sites now, and judges the messages that have arrived.
+// watchMessages records what the test is currently doing to the sites, and checks the messages that
+// have arrived.
 func (w *world) watchMessages() {
 	if w.live == nil {
 		return
@@ -121,7 +123,7 @@ func (w *world) watchMessages() {
 			h.messages = append(h.messages, m)
 			problems, _ := h.checkMessages()
 			for _, text := range problems[len(before):] {
-				if strings.HasPrefix(text, unexplained) { // a starved broker has true troubles
+				if strings.HasPrefix(text, unexplained) { // a starved broker has real problems
 					w.reportTimeout(invNotifications, s.name, errors.New(text))
 				} else {
 					w.reportViolations(invNotifications, s.name, text)
@@ -144,8 +146,8 @@ func (w *world) updateCauses(s *site) {
 	for name, explains := range lingeringEffects {
 		h.updateCause(name, w.unsettledStep == name, explains)
 	}
-	// A copy may expire records just before it learns of a longer retention. It rightly asks for
-	// `kctl mirror recover`, which the operator runs at the next catch-up.
+	// A mirror may expire records just before it learns of a longer retention. It then correctly
+	// asks for `kctl mirror recover`, which the operator runs at the next catch-up.
 	w.Lock()
 	defer w.Unlock()
 	for name, t := range w.topics {
@@ -157,15 +159,15 @@ func (w *world) updateCauses(s *site) {
 	}
 }
 
-// processState is what the judge last saw of a broker's process.
+// processState is the last observed state of a broker's process.
 type processState struct {
 	pid     int
 	logFrom int // where its lines begin
 	away    bool
 }
 
-// detectControllerCrashes notices the controllers that have gone without resigning. The other brokers cannot
-// tell a pause or a cut from a crash, so those count too.
+// detectControllerCrashes records the controllers that have stopped without resigning. The other
+// brokers cannot distinguish a pause or a network partition from a crash, so those count too.
 func (w *world) detectControllerCrashes(s *site) {
 	for _, b := range s.brokers {
 		pid := 0
@@ -190,8 +192,9 @@ func (w *world) detectControllerCrashes(s *site) {
 	}
 }
 
-// startRejectedClient lets the guest write where it may not, beside the other steps. It does so at both
-// sites, because a site that keeps losing its brokers owes no message.
+// startRejectedClient makes the guest write to a forbidden topic, concurrently with the other
+// steps. It does so at both sites, because a site whose brokers keep failing is not required to
+// send a message.
 func (w *world) startRejectedClient() {
 	w.logStep("the guest begins to write to %s", forbiddenTopic)
 	ctx, cancel := context.WithCancel(w.t.Context())
@@ -220,7 +223,8 @@ func (h *webhook) recordRejection() {
 	h.rejections.to = time.Now()
 }
 
-// messageIsDue reports whether a whole site has refused the guest for long enough.
+// messageIsDue reports whether an undisturbed site has rejected the guest's writes for long enough
+// to require a message.
 func (h *webhook) messageIsDue() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -232,7 +236,8 @@ func reportsRejection(m message) bool {
 		strings.Contains(m.Text, guest) && strings.Contains(m.Text, forbiddenTopic)
 }
 
-// watchRejections stops the guest after its time, once a site has told of it or should have.
+// watchRejections stops the guest after rejectionPeriod, once a site has reported the rejections or
+// should have.
 func (w *world) watchRejections() {
 	if w.stopRejectedClient == nil || time.Since(w.rejectionsBegan) < rejectionPeriod+2*time.Second {
 		return
@@ -253,7 +258,8 @@ func (w *world) watchRejections() {
 	}
 }
 
-// awaitRejectionResolved waits for what the other steps have left no time for.
+// awaitRejectionResolved waits until the rejections have been reported and then resolved, in case
+// the other steps did not last long enough for that.
 func (w *world) awaitRejectionResolved() {
 	if w.other.lost {
 		w.recreateMirror()

@@ -22,7 +22,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// These are the periods that the judge has to know. The others are in commonSettings.
+// These are the intervals that the checker has to know. The others are in commonSettings.
 const (
 	tombstoneRetention   = 4 * time.Second
 	producerExpiry       = 20 * time.Second
@@ -39,7 +39,8 @@ const password = "a password of at least 32 characters"
 // mainRacks has a rack with two brokers, so that the choice of the voters matters.
 var mainRacks = []string{"east", "east", "north", "west"}
 
-// world is where a life takes place: the sites, the applications and all that is known of them.
+// world is the environment that one seed generates: the sites, the applications and the model of
+// their expected state.
 type world struct {
 	*soakRun
 	*model
@@ -55,12 +56,12 @@ type world struct {
 	main, standby *site
 	live, other   *site         // the clients use live
 	mirrored      bool          // a mirror copies live to other
-	mirrorDelay   time.Duration // for which it holds deletions back
-	caughtUp      time.Time     // the copy has all that was known then
+	mirrorDelay   time.Duration // the mirror's deletion delay
+	caughtUp      time.Time     // the mirror has everything that was acknowledged by then
 
 	bucket     *s3test.Server
 	objects    objstore.Store // the same, without faults
-	store      []string       // the settings that name it
+	store      []string       // the broker settings for the object store
 	roots      *x509.CertPool
 	httpClient *http.Client
 
@@ -68,7 +69,7 @@ type world struct {
 	operatorApp *app // the operator's own writes
 
 	token        token     // the last one
-	triedExpired time.Time // the last login with an expired one
+	triedExpired time.Time // the last authentication with an expired one
 
 	nemesis
 	monitor
@@ -85,7 +86,7 @@ type site struct {
 	settings []string
 	lastID   int
 	lost     bool // it is down until the operator starts it
-	// seeds are the addresses that clients are given, one in each rack. They never change.
+	// seeds are the clients' bootstrap servers, one in each rack. They never change.
 	seeds   []string
 	webhook *webhook // nil for a drill
 }
@@ -97,7 +98,7 @@ type broker struct {
 	rack     string
 	address  string // without a port
 	machine  string // the directory that holds its disk
-	logRead  int    // how much of its log the judge has read
+	logRead  int    // how much of its log has been checked
 	seen     processState
 }
 
@@ -107,7 +108,7 @@ func ms(d time.Duration) string { return fmt.Sprint(d.Milliseconds()) }
 
 func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
 
-// randomSeconds draws a time from least to most seconds.
+// randomSeconds returns a random duration between least and most seconds.
 func randomSeconds(rng *rand.Rand, least, most float64) time.Duration {
 	return time.Duration((least + rng.Float64()*(most-least)) * float64(time.Second)).Round(100 * time.Millisecond)
 }
@@ -143,7 +144,7 @@ var backupSettings = []string{
 	"remote.log.manager.task.interval.ms=1000",
 }
 
-// newWorld draws a world. Nothing runs yet.
+// newWorld generates a world from a seed. It starts no broker.
 func newWorld(t *testing.T, l *soakRun, seed uint64) *world {
 	w := &world{
 		soakRun: l, model: &model{topics: map[string]*topic{}, registers: map[string]*register{}, queue: newQueue()},
@@ -216,7 +217,8 @@ func (w *world) must(err error) {
 
 func (w *world) certs(s *site) string { return filepath.Join(w.dir, s.name+"-certs") }
 
-// adminConfigPath is the file of client properties with which the administrator reaches a site.
+// adminConfigPath returns the file of client properties with which the administrator connects to a
+// site.
 func (w *world) adminConfigPath(s *site) string { return filepath.Join(w.dir, s.name+".properties") }
 
 func (w *world) newSite(name string, racks []string, settings ...string) *site {
@@ -235,8 +237,8 @@ func (w *world) newSite(name string, racks []string, settings ...string) *site {
 	return s
 }
 
-// createCA makes the authority of a site, and the administrator's login. It precedes all clients,
-// because they share the pool of authorities.
+// createCA creates the CA of a site, and the administrator's client properties. It must run before
+// any client exists, because all clients share one pool of CA certificates.
 func (w *world) createCA(s *site) {
 	w.must(w.runKctl(nil, "cluster", "certs", "localhost", "--dir", w.certs(s)).err())
 	w.discardCertificates(&broker{site: s, address: "localhost"})
@@ -280,7 +282,7 @@ func (w *world) discardCertificates(b *broker) {
 	w.must(os.RemoveAll(filepath.Join(w.certs(b.site), b.address)))
 }
 
-// pickNonSeedBroker draws a broker of the main site whose address no client is given.
+// pickNonSeedBroker returns a random broker of the main site that is not a bootstrap server.
 func (w *world) pickNonSeedBroker() *broker {
 	return pick(w.rng, slices.DeleteFunc(slices.Clone(w.main.brokers), (*broker).isSeed)...)
 }
@@ -296,7 +298,7 @@ func (w *world) setFlags(b *broker, more ...string) {
 		"--config", filepath.Join(w.certs(b.site), b.address, "server.properties"))...)
 }
 
-// environment keeps processes from this machine's profiles, credentials and proxies.
+// environment isolates processes from this machine's profiles, credentials and proxies.
 func (w *world) environment() []string {
 	return []string{"HOME=" + w.dir, "XDG_CONFIG_HOME=" + w.dir, "AWS_EC2_METADATA_DISABLED=true", "NO_PROXY=*"}
 }
@@ -333,7 +335,7 @@ func (w *world) start(brokers ...*broker) {
 	}
 }
 
-// stop ends a broker cleanly.
+// stop shuts a broker down cleanly.
 func (w *world) stop(b *broker) {
 	w.logStep("stop %s", b)
 	w.protect(b)
@@ -341,7 +343,7 @@ func (w *world) stop(b *broker) {
 	w.retryUntil(invRecovery, func() error { return errorUnless(!b.Running(), "broker %s does not stop", b) })
 }
 
-// failSite kills all brokers of a site.
+// failSite kills all brokers of a site, and marks the site as lost.
 func (w *world) failSite(s *site) {
 	w.protect(s.brokers...)
 	s.lost = true

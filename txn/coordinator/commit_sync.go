@@ -15,14 +15,15 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// Before it decides a commit, the coordinator has the leaders sync the partitions that txn.PartitionsToSync
-// names. A sync does not bring back what a power failure lost while the transaction was open, and
-// no log shows that its end is missing. But acknowledged records are lost only if every in-sync
-// replica restarts without proof that its logs are complete. So a leader that has started that way
-// since the transaction began refuses the commit, and the producer aborts and repeats its work.
+// Before it decides a commit, the coordinator has the leaders sync the partitions that
+// txn.PartitionsToSync returns. A sync does not restore records that a power loss destroyed while
+// the transaction was open, and a log cannot detect that its end is missing. But acknowledged
+// records are lost only if every in-sync replica restarts without evidence that its logs are
+// complete. So a leader that has restarted that way since the transaction began rejects the commit,
+// and the producer aborts and repeats its work.
 //
-// Nothing is stored about a sync. After a change of coordinator or leader, the producer's retry
-// asks again.
+// The result of a sync is not stored. After a change of coordinator or leader, the producer's retry
+// causes another sync.
 
 // syncWait bounds one attempt to sync a transaction's partitions. It is below the clients' request
 // timeout.
@@ -101,10 +102,11 @@ func (c *Coordinator) syncOnBroker(ctx context.Context, broker metadata.BrokerID
 	return c.o.Peers.Sync(ctx, broker, s)
 }
 
-// Sync returns once the in-sync replicas have synced all that is now in partitions which this
-// broker leads. It serves the coordinator of transactions, which may be another broker.
+// Sync returns once the in-sync replicas have synced everything that the requested partitions
+// currently contain. This broker must lead them. The caller is the transaction coordinator, which
+// may be another broker.
 //
-// Errors: txn.ErrRecordsLost; any other is worth a retry.
+// Errors: txn.ErrRecordsLost. All other errors are retriable.
 func (c *Coordinator) Sync(ctx context.Context, s SyncRequest) error {
 	switch since, registered := c.o.IntactSince(); {
 	case !registered:

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// Each prepared transaction is completed by a goroutine of its own, so none waits for a partition
-// or a broker that it does not use. A transaction that cannot finish is parked, and costs nothing
+// Each prepared transaction is completed by its own goroutine, so none waits for a partition or a
+// broker that it does not use. A transaction that cannot finish is parked: it has no goroutine
 // until one of its partitions changes or parkTime has passed.
 
 const (
@@ -27,8 +27,8 @@ const (
 	maxSendAttempts = 8
 	parkTime        = 500 * time.Millisecond
 	peerTimeout     = 5 * time.Second
-	// leaderCheckInterval is how often a call that waits looks for a change of leader. Most calls
-	// end sooner, and waking them all at each change of the image would cost more.
+	// leaderCheckInterval is how often a pending call checks for a change of leader. Most calls end
+	// sooner, and waking them all at each change of the image would cost more.
 	leaderCheckInterval = 50 * time.Millisecond
 )
 
@@ -143,8 +143,8 @@ func (c *Coordinator) complete(ctx context.Context, w *completion) (park bool) {
 		if !ok || t.Revision != w.revision || failpoint.Paused(failpoint.BeforeMarkers, w.id) {
 			return false
 		}
-		if n == 0 && txn.RevisionIsAheadOfLog(im, t) { // an entry passes while the markers are written
-			passing.Go(func() { _ = c.confirmImageIsCurrent(ctx) }) // without it, the next transaction begins later
+		if n == 0 && txn.RevisionIsAheadOfLog(im, t) { // append an entry while the markers are written
+			passing.Go(func() { _ = c.confirmImageIsCurrent(ctx) }) // after an error, the next transaction only begins later
 		}
 		var deposed bool
 		if w.missing, deposed = c.sendMarkers(ctx, im, t, w.missing); deposed {
@@ -215,9 +215,10 @@ func (c *Coordinator) sendMarkers(ctx context.Context, im *metadata.Image, t *me
 	return missing, deposed
 }
 
-// contextUntilLeaderChange returns the context for calls to the leaders of some partitions. It ends after the
-// timeout, or once one of them has lost a partition: a leader that is gone never answers, and the
-// next attempt goes to its successor. Call the returned function exactly once.
+// contextUntilLeaderChange returns the context for calls to the leaders of some partitions. It ends
+// after the timeout, or once one of them no longer leads a partition: a leader that has failed
+// never responds, and the next attempt goes to its successor. Call the returned function exactly
+// once.
 func (c *Coordinator) contextUntilLeaderChange(ctx context.Context, timeout time.Duration,
 	byBroker map[metadata.BrokerID][]metadata.TxnPartition,
 ) (context.Context, func()) {

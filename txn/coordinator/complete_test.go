@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// TestMarkersAreRetriedUntilEveryPartitionHasOne: not again to those that answered, to the leader of the moment of the
-// others, and to no topic that is gone.
+// A retry goes to the current leader of each partition that has no marker yet. It skips the
+// partitions that have confirmed theirs, and deleted topics.
 func TestMarkersAreRetriedUntilEveryPartitionHasOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
@@ -71,8 +71,8 @@ func TestMarkersAreRetriedUntilEveryPartitionHasOne(t *testing.T) {
 	})
 }
 
-// TestMarkerResponsesDoNotCountForTheNextTransaction: a coordinator is deposed and leads again while a broker lets it wait for
-// its answer; meanwhile the transaction was completed, and the next one of the same producer decided.
+// A coordinator is deposed and re-elected while it waits for a broker's response. Meanwhile the
+// transaction is completed, and the same producer's next transaction is prepared.
 func TestMarkerResponsesDoNotCountForTheNextTransaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
@@ -86,7 +86,7 @@ func TestMarkerResponsesDoNotCountForTheNextTransaction(t *testing.T) {
 				mu.Lock()
 				defer mu.Unlock()
 				switch {
-				case b == 2 && m.Revision != next: // marked, or over long since
+				case b == 2 && m.Revision != next: // written, or completed long ago
 					return make([]error, len(m.Partitions)), nil
 				case next == 0:
 					x := l.txn("x-0")
@@ -113,7 +113,6 @@ func TestMarkerResponsesDoNotCountForTheNextTransaction(t *testing.T) {
 	})
 }
 
-// TestNewerCoordinatorEpochFencesTheOldCoordinator.
 func TestNewerCoordinatorEpochFencesTheOldCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
@@ -144,7 +143,8 @@ func TestNewerCoordinatorEpochFencesTheOldCoordinator(t *testing.T) {
 	})
 }
 
-// TestConcurrentCompletionsAreBounded: what does not fit is not lost, and none is worked on twice at a time.
+// The work on markers is bounded. Transactions that do not fit are completed later, and none is
+// worked on by two goroutines concurrently.
 func TestConcurrentCompletionsAreBounded(t *testing.T) {
 	testkit.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -203,8 +203,8 @@ func TestConcurrentCompletionsAreBounded(t *testing.T) {
 	})
 }
 
-// TestTimedOutTransactionsAreAbortedInOneProposal, in one proposal, by the time since this coordinator saw them first: a step of
-// the wall clock aborts none, and one who comes back to the job gives everybody a full term.
+// The timeout counts from when this coordinator first saw a transaction. A jump of the wall clock
+// aborts none, and a re-elected coordinator restarts all timeouts.
 func TestTimedOutTransactionsAreAbortedInOneProposal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
@@ -239,8 +239,8 @@ func TestTimedOutTransactionsAreAbortedInOneProposal(t *testing.T) {
 	})
 }
 
-// TestUnusedIDsExpireInBatches, all in one round, by the wall clock, and none that is in use
-// or whose markers may not be synced.
+// All unused ids expire in one round, based on the wall clock. An id stays if it is in use or its
+// markers may not be synced.
 func TestUnusedIDsExpireInBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
@@ -256,7 +256,7 @@ func TestUnusedIDsExpireInBatches(t *testing.T) {
 			decided := l.txn(x.ID).Revision
 			l.must(metadata.CompleteTxn{ID: x.ID, Revision: decided, NowMillis: time.Now().Add(-2 * time.Hour).UnixMilli()})
 			if x.ID != "x-8" {
-				_ = l.apply(metadata.ReleaseDecisions(x.ID, decided, at)) // always refused
+				_ = l.apply(metadata.ReleaseDecisions(x.ID, decided, at)) // always rejected
 			}
 		}
 		s.lead(1)
@@ -278,7 +278,8 @@ func TestUnusedIDsExpireInBatches(t *testing.T) {
 	})
 }
 
-// TestMarkerRequestWaitsForAnUnknownRevision wait until it is, a little, and for an old one nothing is written.
+// A request waits briefly until the broker knows its revision. A request for an old revision writes
+// nothing.
 func TestMarkerRequestWaitsForAnUnknownRevision(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
@@ -319,8 +320,7 @@ func TestMarkerRequestWaitsForAnUnknownRevision(t *testing.T) {
 	})
 }
 
-// TestStuckTransactionsDoNotBlockOthers: 300 wait for a broker that is silent, or for a partition that
-// has no leader.
+// 300 transactions wait for an unresponsive broker, or for a partition that has no leader.
 func TestStuckTransactionsDoNotBlockOthers(t *testing.T) {
 	for _, offline := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

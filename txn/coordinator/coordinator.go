@@ -1,11 +1,16 @@
-// Package coordinator is the transaction coordinator, which runs on the leader of the metadata log.
-// The state is in that log, so there is nothing to load; package txn decides how it changes. The
-// coordinator serves clients, retries markers until every partition has one, aborts timed-out
-// transactions and expires unused transactional ids.
+// Package coordinator implements the transaction coordinator, and a partition leader's part in
+// transactions. Package txn has the rules; this package proposes the commands, writes the markers
+// and calls other brokers.
 //
-// Begin, Verify and Mark run on every broker, against its own image. A partition's leader uses them
-// to check a batch's transaction and to write the markers that the coordinator requests. It also
-// writes again the markers that were lost in a power failure; see outcomes.go.
+// The coordinator runs on the leader of the metadata log. The transaction state is in that log, so
+// there is nothing to load. The coordinator handles client requests (Init, Add and End), retries
+// markers until every partition has one, aborts timed-out transactions, and expires or evicts
+// unused transactional ids.
+//
+// Begin, Verify and WriteMarkers run on every broker, against its own image. A partition's leader
+// uses them to check a batch's transaction and to write the markers that the coordinator requests.
+// The leader also rewrites the markers that were destroyed by a power loss (outcomes.go), and ends
+// the transactions that were lost in a metadata rollback (rollback_recovery.go).
 package coordinator
 
 import (
@@ -51,10 +56,11 @@ type ProducerIDs interface {
 	ProducerID(ctx context.Context) (int64, error)
 }
 
-// Peers asks other brokers to write markers, to sync, and to begin transactions.
+// Peers asks other brokers to write or search for markers, to sync partitions, and to begin
+// transactions.
 type Peers interface {
-	// WriteMarkers asks a broker to write markers. It returns a result for each partition, or an error if
-	// the broker did not answer.
+	// WriteMarkers asks a broker to write markers. It returns a result for each partition, or an
+	// error if the broker did not respond.
 	WriteMarkers(ctx context.Context, broker metadata.BrokerID, m MarkerRequest) ([]error, error)
 	// Sync calls Coordinator.Sync on another broker.
 	Sync(ctx context.Context, broker metadata.BrokerID, s SyncRequest) error
@@ -83,19 +89,21 @@ type Options struct {
 	// (transaction.remove.expired.transaction.cleanup.interval.ms). Zero selects Kafka's default.
 	AbortInterval, ExpireInterval time.Duration
 	Wall                          func() time.Time // nil: time.Now
-	// Cutoff returns the time of Wall since which the cluster has run for a term. nil: it always ran.
+	// Cutoff returns the wall-clock time since which the cluster has been running for the given
+	// duration, not counting downtime. If it is nil, the cluster is assumed to have had no
+	// downtime.
 	Cutoff func(term time.Duration) time.Time
-	// Expiry returns the transactional.id.expiration.ms that is in force. nil: Rules.Expiry.
+	// Expiry returns the effective transactional.id.expiration.ms. nil: Rules.Expiry.
 	Expiry func() time.Duration
-	// IdleBytes is memory.Budget.ProducerStateBytes. 0: nothing is dropped early.
+	// IdleBytes is memory.Budget.ProducerStateBytes. 0: nothing is evicted.
 	IdleBytes int64
 	Logger    *slog.Logger
 	Failures  *taskhealth.Tracker
 	Registry  prometheus.Registerer // nil: metrics are not registered
 }
 
-// Coordinator handles transactions on this broker, as their coordinator and as a partition leader. It is safe for concurrent use.
-// Calls that wait need Run.
+// Coordinator handles transactions on this broker, as their coordinator and as a partition leader.
+// It is safe for concurrent use. Methods that wait make progress only while Run is running.
 type Coordinator struct {
 	o        Options
 	start    time.Time // the origin of the monotonic time
@@ -108,13 +116,13 @@ type Coordinator struct {
 	unapplied chan uint64 // capacity 1: the newest index that followPartitions has yet to await
 
 	rolledBackIDs  map[string]txn.RolledBackID // by transactional id; only DetectMetadataRollback changes it
-	abortsReported map[openTxn]bool            // belongs to endOrphanedTxns
+	abortsReported map[openTxn]bool            // only endOrphanedTxns uses it
 
 	mu struct {
 		sync.Mutex
 		changed chan struct{}                 // closed at the next change of the image
 		applied chan struct{}                 // closed when the local partitions have applied the next image
-		dropped chan struct{}                 // closed after the next round of dropping idle ids
+		dropped chan struct{}                 // closed after the next eviction of idle ids
 		working map[string]*runningCompletion // by transactional id
 		parked  map[string]completion
 		calls   map[metadata.BrokerID]chan struct{} // see callLimiterFor
@@ -124,10 +132,10 @@ type Coordinator struct {
 // Limits on the concurrent work of writing transaction markers.
 const (
 	maxCallsPerBroker = 64   // requests for markers in flight to one broker
-	maxCompletions    = 8192 // transactions completed at a time; sweep finds the overflow
+	maxCompletions    = 8192 // transactions completed concurrently; sweep starts the rest later
 )
 
-// New makes a Coordinator. It starts nothing.
+// New returns a Coordinator. It starts no goroutine; see Run.
 func New(o Options) *Coordinator {
 	if o.Wall == nil {
 		o.Wall = time.Now

@@ -29,7 +29,7 @@ func (c *Coordinator) commit(id string, p txn.Producer) (txn.Producer, error) {
 	return c.End(context.Background(), id, txn.EndRequest{Producer: p, Commit: true, BumpEpoch: true})
 }
 
-// TestOnlyTheMetadataLeaderIsTheCoordinator, while what the leaders of partitions ask is answered on every broker.
+// The calls of partition leaders, in contrast, work on every broker.
 func TestOnlyTheMetadataLeaderIsTheCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
@@ -62,7 +62,7 @@ func TestOnlyTheMetadataLeaderIsTheCoordinator(t *testing.T) {
 	})
 }
 
-// TestNewCoordinatorWaitsForABarrierBeforeResponding: once in a term it waits for the log.
+// The coordinator waits for the metadata log once per Raft term.
 func TestNewCoordinatorWaitsForABarrierBeforeResponding(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
@@ -90,9 +90,8 @@ func TestNewCoordinatorWaitsForABarrierBeforeResponding(t *testing.T) {
 	})
 }
 
-// TestErrorsAreNeverBasedOnStaleMetadata: clients give up on most refusals, so one is certain before it is told.
-//
-// Fatal errors are never based on stale metadata; a decision that loses a race is retried.
+// Most errors are fatal for clients, so the coordinator confirms that its metadata is current
+// before it returns one. A decision that loses a race is retried.
 func TestErrorsAreNeverBasedOnStaleMetadata(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
@@ -115,8 +114,8 @@ func TestErrorsAreNeverBasedOnStaleMetadata(t *testing.T) {
 	})
 }
 
-// TestLeadershipLostDuringACommit: the decision is in the log, its answer and the markers are not. The next coordinator
-// sends them, with its own epoch, and gives the client that asks again the same answer.
+// The decision is in the metadata log, but its response is lost and no marker is written. The next
+// coordinator sends the markers with its own epoch, and gives the client's retry the same response.
 func TestLeadershipLostDuringACommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
@@ -166,7 +165,7 @@ func TestLeadershipLostDuringACommit(t *testing.T) {
 	})
 }
 
-// TestConflictingProposalsAreRetried, but not for ever.
+// The number of retries is limited.
 func TestConflictingProposalsAreRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
@@ -199,8 +198,8 @@ func TestConflictingProposalsAreRetried(t *testing.T) {
 	})
 }
 
-// TestFullMetadataQueueReturnsARetriableError: they wait on their side and ask the same coordinator. What was turned away has
-// changed nothing, and succeeds once there is room.
+// Producers back off and retry with the same coordinator. A rejected request has changed nothing,
+// and succeeds once the queue has space.
 func TestFullMetadataQueueReturnsARetriableError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
@@ -246,7 +245,7 @@ func TestFullMetadataQueueReturnsARetriableError(t *testing.T) {
 	})
 }
 
-// TestRequestWaitsForThePreviousTransaction, but not for long: the client comes again.
+// The wait is short, and the client retries after it.
 func TestRequestWaitsForThePreviousTransaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)

@@ -15,21 +15,23 @@ import (
 )
 
 // Transactional ids and producers each have a share of the memory limit. Beyond it, idle ones are
-// dropped before they expire: ids by the coordinator, and producers by each broker in its own logs.
+// evicted before they expire: ids by the coordinator, and producers by each broker in its own logs.
 
 const (
-	// evictionBackoffFactor sets the pause after a search that has left too many, as a multiple of the
-	// time that it took.
+	// evictionBackoffFactor sets the delay after an eviction that has left too many ids or
+	// producers, as a multiple of the time that it took.
 	evictionBackoffFactor = 20
-	// evictionFindingTTL is how long dropping stays a finding, so that it does not come and go between
-	// two rounds that are hours apart. It ends sooner once a quarter of the room is free.
+	// evictionFindingTTL is how long an eviction is reported as a finding, so that the finding does
+	// not flap between two evictions that are hours apart. The finding resolves sooner once a
+	// quarter of the capacity is free.
 	evictionFindingTTL = 24 * time.Hour
 )
 
-// evictor is the state of evictIdle. Requests use only the first three fields.
+// evictor is the state of evictIdle. Request handlers use only the first three fields.
 type evictor struct {
-	// With evictAt ids, a new one wakes evictIdle. With blockAt, it waits until some have gone: many
-	// clients together can make ids faster than one goroutine drops them.
+	// Once there are evictAt ids, a new id wakes evictIdle. Once there are blockAt ids, a new id
+	// waits for an eviction, because many clients together can create ids faster than one goroutine
+	// evicts them.
 	evictAt, blockAt atomic.Int64
 	wake             chan struct{}
 
@@ -37,10 +39,10 @@ type evictor struct {
 	ids, producers evictionState
 }
 
-// evictionState is what is known of the ids, or of the producers, since the last search.
+// evictionState is the result of the last eviction, either of ids or of producers.
 type evictionState struct {
 	capacity  int
-	notBefore time.Duration // of the next search
+	notBefore time.Duration // the earliest time of the next eviction
 	reported  taskhealth.Task
 }
 
@@ -69,7 +71,8 @@ func (c *Coordinator) admitID(ctx context.Context, id string, until time.Time) e
 	}
 }
 
-// evictIdle runs on every broker, so that a new coordinator knows which partitions were served.
+// evictIdle evicts idle producers and transactional ids until ctx ends. It runs on every broker, so
+// that a new coordinator already knows which partitions were available.
 func (c *Coordinator) evictIdle(ctx context.Context) {
 	if c.o.IdleBytes == 0 {
 		return
@@ -121,15 +124,16 @@ func (c *Coordinator) evictIdleIDs(ctx context.Context) {
 	}
 	im := c.o.Quorum.Image()
 	s.capacity = txn.IDCapacity(im, c.o.IdleBytes)
-	if count <= s.capacity { // the names' lengths may change, so the room is measured again as the ids grow
+	if count <= s.capacity { // name lengths may change, so the capacity is recomputed as ids are added
 		c.setIDThresholds(min(count+count/8, s.capacity), s.capacity)
 		return
 	}
 	c.eviction.blockAt.Store(min(c.eviction.blockAt.Load(), int64(count+count/16)))
 	drops, prefix := txn.PlanIDEviction(im, txn.EvictionTarget(s.capacity), &c.eviction.recentWrites)
 	s.notBefore = began + evictionBackoffFactor*(c.monotonicNow()-began)
-	// New ids must not take the place of all that go, or each round would end with more than the last.
-	// For the same reason, ids that fail to go, as in a change of controller, make no room.
+	// New ids must not replace all evicted ones, or each round would end with more ids than the
+	// last. For the same reason, ids whose eviction fails, as in a change of controller, free no
+	// capacity.
 	stay := count - len(drops)
 	c.eviction.blockAt.Store(int64(min(stay+s.capacity/8+1, metadata.MaxTxns)))
 	c.eviction.evictAt.Store(int64(stay + s.capacity/8 + 1))
@@ -155,7 +159,8 @@ func (c *Coordinator) evictIdleIDs(ctx context.Context) {
 		count, humanize.Size(c.o.IdleBytes), s.capacity, outcome))
 }
 
-// setIDThresholds lets the ids grow to a number before the next search, and a little further during it.
+// setIDThresholds lets the number of ids grow to ids before the next eviction starts, and slightly
+// further while it runs.
 func (c *Coordinator) setIDThresholds(ids, capacity int) {
 	most := max(ids, capacity)
 	c.eviction.evictAt.Store(int64(ids + 1))

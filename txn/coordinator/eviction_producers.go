@@ -14,11 +14,12 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// producerCapacityPerLog is how many producers a log keeps although the broker has room for more. Its appends
-// wait while they are written into a snapshot.
+// producerCapacityPerLog limits the producers of one log, even if the broker has memory for more.
+// The log's appends wait while its producers are written to a snapshot.
 const producerCapacityPerLog = commitlog.DefaultMaxProducers / 4 * 3
 
-// evictIdleProducers keeps the producers of this broker's logs within their room.
+// evictIdleProducers keeps the number of producers in this broker's logs within their memory
+// budget.
 func (c *Coordinator) evictIdleProducers(ctx context.Context) {
 	s, im, capacity := &c.eviction.producers, c.o.Quorum.Image(), int(c.o.IdleBytes/producer.BytesPerProducer)
 	count, most := 0, 0
@@ -44,7 +45,8 @@ func (c *Coordinator) evictIdleProducers(ctx context.Context) {
 	}
 	c.metrics.droppedProducers.Add(float64(dropped))
 	s.notBefore = began + min(evictionBackoffFactor*(c.monotonicNow()-began), txn.MinIdleTime/10)
-	// Many producers that all write are no fault, unless a log nears the bound at which it drops those too.
+	// Many active producers are not a problem, unless a log nears the hard limit at which it evicts
+	// active ones too.
 	if dropped > 0 || most > txn.EvictionTarget(max(capacity, commitlog.DefaultMaxProducers)) {
 		s.capacity = min(capacity, count-dropped)
 		c.reportEviction(s, taskhealth.Task{Kind: taskhealth.Producers, Topic: topic, Name: topic}, fmt.Errorf(
@@ -54,8 +56,8 @@ func (c *Coordinator) evictIdleProducers(ctx context.Context) {
 	}
 }
 
-// evictOldestProducers drops about n producers of some logs, as far as they may go, and returns how
-// many it has dropped.
+// evictOldestProducers evicts about n producers from the given logs, as far as they are evictable,
+// and returns how many it has evicted.
 func (c *Coordinator) evictOldestProducers(ctx context.Context, logs []replica.LocalLog, n int, needed map[int64]bool,
 ) (dropped int) {
 	evictable := func(l replica.LocalLog, newest int64) func(id, wroteMs int64) bool {

@@ -86,7 +86,8 @@ func TestManyClientsCannotOutpaceEviction(t *testing.T) {
 	})
 }
 
-// failingEvictionQuorum drops no id while it fails, like a controller that is deposed in each round.
+// failingEvictionQuorum evicts no id while it is set to fail, like a controller that is deposed in
+// each round.
 type failingEvictionQuorum struct {
 	Quorum
 	fails *atomic.Bool

@@ -34,9 +34,9 @@ func (u incompleteTxn) Ended() bool {
 	return !ok || t.Revision != u.revision || u.controllerRole.Ended()
 }
 
-// reportProposal records the outcome of a command that the coordinator has made by itself. A
-// conflict with a concurrent change counts as a success, since it shows that the metadata log
-// works.
+// reportProposal records the result of a command that the coordinator has proposed in the
+// background. A conflict with a concurrent change counts as a success, since it shows that the
+// metadata log works.
 func (c *Coordinator) reportProposal(err error) {
 	if errors.As(err, new(*metadata.TxnConflictError)) {
 		err = nil
@@ -65,7 +65,7 @@ func (l leadership) Ended() bool {
 	return err != nil
 }
 
-// reportWrite records the outcome of a marker's append. A refusal because of the producer's state
+// reportWrite records the result of a marker's append. A rejection because of the producer's state
 // counts as a success, since it shows that the log works.
 func (m *markerWriter) reportWrite(p *replica.Partition, err error) {
 	if err != nil && (errors.As(err, new(*producer.EpochError)) || errors.As(err, new(*producer.TxnChangedError))) {

@@ -18,38 +18,40 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// fakeMetadataLog is a metadata log that several coordinators share. Each sees it through a seat.
+// fakeMetadataLog is a metadata log that several coordinators share. Each accesses it through a
+// fakeBroker.
 type fakeMetadataLog struct {
 	t  *testing.T
 	mu struct {
 		sync.Mutex
 		image       *metadata.Image
 		fakeBrokers []*fakeBroker
-		last        int64 // producer id that was handed out
+		last        int64 // the last producer id that was allocated
 	}
 }
 
-// fakeBroker is a coordinator's view of the log: a Quorum, ProducerIDs, Peers and a Subscription.
+// fakeBroker provides one coordinator's dependencies: a Quorum, ProducerIDs, Peers and a
+// Subscription.
 type fakeBroker struct {
 	log    *fakeMetadataLog
 	id     metadata.BrokerID
 	set    *replica.Set
 	deltas replicatest.Updates
 
-	behind bool                 // its partitions stand still; guarded by the log's mutex, as late is
-	late   []replicatest.Update // for them
+	behind bool                 // its partitions get no updates; guarded by the log's mutex, as late is
+	late   []replicatest.Update // the updates that are withheld from them
 
 	mu struct {
 		sync.Mutex
 		seen      *metadata.Image
 		leads     bool
 		term      uint64
-		stale     bool   // the image stands still until something is proposed
-		before    func() // what happens before a proposal
-		after     func() // and after it
-		lost      error  // what a proposal that is applied is answered with
-		full      error  // what a proposal is refused with
-		barrier   func() // what happens during a barrier
+		stale     bool   // the image is frozen until something is proposed
+		before    func() // called before a proposal
+		after     func() // called after a proposal
+		lost      error  // returned for a proposal although it is applied
+		full      error  // returned for a proposal, which is then not applied
+		barrier   func() // called during a barrier
 		barred    error
 		barriers  int
 		proposals [][]metadata.Command
@@ -103,7 +105,7 @@ func (s *fakeBroker) ProposeEach(_ context.Context, cs []metadata.Command) []err
 			errs[i] = full
 			continue
 		}
-		s.change(func() { s.mu.stale = false }) // what is proposed is applied here when it is answered
+		s.change(func() { s.mu.stale = false }) // a proposal is applied locally before it returns
 		if errs[i] = s.log.apply(c); errs[i] == nil {
 			errs[i] = lost
 		}
@@ -172,7 +174,7 @@ func (s *fakeBroker) SearchMarkers(context.Context, metadata.BrokerID, SearchReq
 	return SearchResponse{}, ErrNotAvailable
 }
 
-// change changes the seat.
+// change calls how while it holds the broker's mutex.
 func (s *fakeBroker) change(how func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -183,7 +185,7 @@ func (s *fakeBroker) lead(term uint64) { s.change(func() { s.mu.leads, s.mu.term
 
 func (s *fakeBroker) depose() { s.change(func() { s.mu.leads = false }) }
 
-// proposed is what was proposed of a kind.
+// proposed returns the proposed commands of type C.
 func proposed[C metadata.Command](s *fakeBroker) []C {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -220,7 +222,8 @@ func (l *fakeMetadataLog) applyLocked(index uint64, c metadata.Command) error {
 	return err
 }
 
-// deliverUpdatesLocked gives the partitions of a seat what they do not have yet, unless they stand still.
+// deliverUpdatesLocked passes the pending updates to a broker's partitions, unless they are on
+// hold.
 func (l *fakeMetadataLog) deliverUpdatesLocked(s *fakeBroker) {
 	if s.behind {
 		return
@@ -233,7 +236,7 @@ func (l *fakeMetadataLog) deliverUpdatesLocked(s *fakeBroker) {
 	s.late = nil
 }
 
-// hold has the partitions of a seat stand still, or go on.
+// hold suspends or resumes the metadata updates for a broker's partitions.
 func (l *fakeMetadataLog) hold(s *fakeBroker, behind bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -305,7 +308,8 @@ func (l *fakeMetadataLog) decide(id string) {
 	l.must(metadata.PrepareTxn{ID: id, Revision: t.Revision, Commit: true, Epoch: t.Epoch + 1, LastEpoch: t.Epoch, NextProducerID: -1})
 }
 
-// join makes a coordinator on a broker that is no leader yet. Run it inside a bubble.
+// join creates a coordinator on a broker that is not the leader yet. Call it inside a synctest
+// bubble.
 func (l *fakeMetadataLog) join(id metadata.BrokerID, with func(*Options)) (*Coordinator, *fakeBroker) {
 	l.t.Helper()
 	dirs := replicatest.OpenDirs(l.t, storage.DirsOptions{

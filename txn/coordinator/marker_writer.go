@@ -28,7 +28,8 @@ type MarkerRequest struct {
 	Partitions       []metadata.TxnPartition
 }
 
-// OffsetsTopicWriter writes markers to partitions of __consumer_offsets, whose coordinator must know of them.
+// OffsetsTopicWriter writes markers to partitions of __consumer_offsets. They go through the group
+// coordinator, which must apply them to its state.
 type OffsetsTopicWriter interface {
 	// TopicID returns the id of __consumer_offsets, or zero if this broker does not know the topic.
 	TopicID() uuid.UUID
@@ -48,7 +49,7 @@ type markerWriter struct {
 	failures *taskhealth.Tracker
 	metrics  *metrics
 
-	orphanedAtStartup map[openTxn]bool // see txn.ProducerView.DetectOrphanedTxn; only DetectMetadataRollback changes it
+	orphanedAtStartup map[openTxn]bool // see txn.ProducerView.DetectOrphanedTxn; read-only after startup
 
 	mu struct {
 		sync.Mutex
@@ -73,8 +74,8 @@ const (
 	markerResponseWait = 100 * time.Millisecond
 	// commitWait is how long a marker may take to be on all in-sync replicas.
 	commitWait = 5 * time.Second
-	// maxMarkerAppendAttempts is how often a marker is tried if concurrent appends keep changing the producer's
-	// state in the log.
+	// maxMarkerAppendAttempts is how often the append of a marker is tried if concurrent appends
+	// keep changing the producer's state in the log.
 	maxMarkerAppendAttempts = 8
 )
 
@@ -83,9 +84,9 @@ func (m *markerWriter) init(o Options, counted *metrics) {
 	m.self, m.failures, m.orphanedAtStartup = o.BrokerID, o.Failures, map[openTxn]bool{}
 }
 
-// WriteMarkers writes the markers of partitions that this broker leads, for the coordinator of
-// transactions, which may be another broker. done is called once, with an answer for each
-// partition, from any goroutine; it must not block. An answer of nil means that the partition's
+// WriteMarkers writes the markers of partitions that this broker leads. The caller is the
+// transaction coordinator, which may be another broker. done is called once, from any goroutine,
+// with a result for each partition; it must not block. A nil result means that the partition's
 // marker is committed or no longer needed. A *producer.CoordinatorEpochError means that there is a
 // newer coordinator.
 func (c *Coordinator) WriteMarkers(m MarkerRequest, done func([]error)) {
@@ -110,9 +111,10 @@ func (m *markerWriter) serveMarkerRequest(q MarkerRequest, done func([]error), u
 	}
 }
 
-// imageFor returns the newest image that is in effect for some local partitions: they have the roles
-// and settings that it gives them. The replica set shows an image only after it has created and
-// deleted the logs of all topics, and a transaction in other partitions need not wait for that.
+// imageFor returns the newest image that is in effect for some local partitions: they have the
+// roles and settings that it gives them. The replica set publishes an image only after it has
+// created and deleted the logs of all topics, and a transaction in other partitions need not wait
+// for that.
 func (m *markerWriter) imageFor(partitions []metadata.TxnPartition) *metadata.Image {
 	newest, applied := m.quorum.Image(), m.set.Image()
 	if applied.Index() >= newest.Index() {
@@ -178,8 +180,8 @@ func (m *markerWriter) stop() {
 	}
 }
 
-// writePartitionMarker writes the marker of the prepared transaction t, after any markers that were
-// lost in a power failure.
+// writePartitionMarker writes the marker of the prepared transaction t, after rewriting any markers
+// that were destroyed by a power loss.
 func (m *markerWriter) writePartitionMarker(t *metadata.Txn, q MarkerRequest, at metadata.TxnPartition, tries int,
 	done func(error),
 ) {
@@ -252,11 +254,11 @@ func (m *markerWriter) viewOf(id string, at metadata.TxnPartition, producerID in
 	return l
 }
 
-// write appends the marker of a decision, unless the log has changed since g was taken.
+// write appends the marker of a decision, unless the log has changed since g was read.
 //
-// A log may know a coordinator epoch above any term of the metadata log, from Apache Kafka. The
-// marker then takes that epoch. That does not weaken fencing, because the marker's content comes
-// from this broker's image.
+// A log that comes from Apache Kafka may have a coordinator epoch above any term of the metadata
+// log. The marker then uses that epoch. That does not weaken fencing, because the marker's content
+// comes from this broker's image.
 func (m *markerWriter) write(p *replica.Partition, d metadata.TxnDecision, g *producer.TxnGuard, epoch int32,
 	done func(error),
 ) {
@@ -287,7 +289,8 @@ func (m *markerWriter) append(p *replica.Partition, b batch.Batch, o replica.Mar
 	waitForMarkerCommit(p, a, done)
 }
 
-// markerResults collects the answers for the partitions of one request, for markerResponseWait at most.
+// markerResults collects the results for the partitions of one request, for at most
+// markerResponseWait.
 type markerResults struct {
 	timer *time.Timer
 	mu    struct {
@@ -361,11 +364,12 @@ func (w *markerCommitWaiter) Committed(_ *replica.CommitWait, err error) {
 	w.done(err)
 }
 
-// WriteAdminMarker writes a marker that an admin asked for, whatever the image says about the transaction. done is called once, when
-// it is committed or could not be; it must not block.
+// WriteAdminMarker writes a marker that an administrator has requested, regardless of the
+// transaction's state in the image. done is called once, when the marker is committed or has
+// failed; it must not block.
 func (c *Coordinator) WriteAdminMarker(topic string, partition int32, m batch.Marker, done func(error)) {
 	p, err := c.o.Set.Get(topic, partition)
-	if err == nil && replica.AsIngester(p).Foreign() { // the log of a copied partition would silently drop the marker
+	if err == nil && replica.AsIngester(p).Foreign() { // the log of an ingesting partition would silently drop the marker
 		err = replica.AsIngester(p).ProduceError()
 	}
 	if err != nil {

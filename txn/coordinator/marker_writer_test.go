@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// TestDuplicateMarkerDoesNotEndALaterTransaction: a marker comes once more when the next transaction of the producer has begun,
-// which the partitions of the broker do not know yet.
+// A marker request is delivered again after the producer's next transaction has begun, which the
+// broker's partitions do not know yet.
 //
 // A late write cannot enter another transaction or cause a hanging one.
 func TestDuplicateMarkerDoesNotEndALaterTransaction(t *testing.T) {
@@ -103,8 +103,9 @@ func TestTransactionsDoNotWaitForOtherTopics(t *testing.T) {
 	})
 }
 
-// A leader that has yet to apply its loss of the leadership may lack the transaction's records, and
-// its successor may not know the transaction. Under old settings, it may not sync the records.
+// A former leader that has not yet applied the leader change may be missing the transaction's
+// records, and its successor may not know the transaction. Under outdated settings, a leader may
+// not sync the records.
 func TestTransactionsWaitForAChangeOfTheirOwnPartition(t *testing.T) {
 	topic := metadata.CreateTopic{ID: newID(t), Name: "t", Partitions: [][]metadata.BrokerID{{2, 3}}}
 	fsync := func(kind metadata.ResourceType, name string) metadata.Command {
@@ -190,8 +191,8 @@ func TestParkedMarkerRequestsExpireWhileTheImageKeepsChanging(t *testing.T) {
 	})
 }
 
-// A follower does not fetch. The answer holds up the coordinator's connection, so it comes soon, and
-// at once for a retry, which does not repeat the marker.
+// A follower does not fetch. A pending response blocks the coordinator's connection, so the leader
+// responds soon. It responds immediately to a retry, and does not write the marker again.
 func TestUncommittedMarkerGetsAQuickResponseAndIsWrittenOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
@@ -234,8 +235,8 @@ func TestOnlyACoordinatorOfThisClusterFencesMarkers(t *testing.T) {
 	})
 }
 
-// A commit has lost its marker. The next transaction of the same epoch aborts, with a record in the
-// partition or without, before the background round has come to it.
+// A commit has lost its marker. The next transaction of the same epoch aborts, with or without a
+// record in the partition, before the background pass has rewritten the marker.
 func TestLostMarkerIsRewrittenBeforeTheNextTransaction(t *testing.T) {
 	for _, writes := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -248,7 +249,7 @@ func TestLostMarkerIsRewrittenBeforeTheNextTransaction(t *testing.T) {
 				t.Fatal(err)
 			}
 			writeIn(t, part, p)
-			synctest.Wait() // the round sleeps from here on
+			synctest.Wait() // the background pass sleeps from here on
 			l.must(metadata.PrepareTxn{ID: "x-0", Revision: l.txn("x-0").Revision, Commit: true, NextProducerID: -1})
 			l.must(metadata.CompleteTxn{ID: "x-0", Revision: l.txn("x-0").Revision})
 			l.must(metadata.AddToTxn{ID: "x-0", Revision: l.txn("x-0").Revision, Partitions: at})

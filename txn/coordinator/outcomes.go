@@ -14,20 +14,19 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// The outcome of a completed transaction stays in the metadata (metadata.UnsyncedTxns) as a kept
-// decision, until its markers are synced to disk. Every broker maintains the kept decisions of the
-// partitions that it leads. It writes the markers that a log has lost, and releases a decision once
-// the log is synced on the in-sync replicas. It requests no sync for that, and no producer waits
-// for one. The coordinator takes no part, so a change of coordinator does not matter here. txn.ProducerView
+// The outcome of a completed transaction stays in the metadata (metadata.UnsyncedTxns) until its markers
+// are synced to disk. Every broker maintains these unsynced outcomes for the partitions that it
+// leads. It rewrites the markers that a log has lost, and releases an outcome once the log is
+// synced on the in-sync replicas. It requests no sync for that, and no producer waits for one. The
+// coordinator is not involved, so a change of coordinator does not matter here. txn.ProducerView
 // and txn.OutcomeReleaser have the rules.
 
 const (
 	releaseInterval = 200 * time.Millisecond
-	// releaseBackoffFactor sets the pause after each pass over the kept transaction outcomes, as a
-	// multiple of the time that the pass took. That limits the work while many outcomes cannot be
-	// released.
+	// releaseBackoffFactor sets the delay after each pass over the unsynced outcomes, as a multiple
+	// of the time that the pass took. That limits the work while many outcomes cannot be released.
 	releaseBackoffFactor = 20
-	// maxReleaseBackoff bounds the pause after a pass over the kept transaction outcomes. A pass can be
+	// maxReleaseBackoff bounds the delay after a pass over the unsynced outcomes. A pass can be
 	// slow because it had to load logs.
 	maxReleaseBackoff = 2 * time.Second
 )
@@ -39,8 +38,9 @@ func (c *Coordinator) ContinuesOpenTxn(id string, p txn.Producer, at metadata.Tx
 	return c.marker.viewOf(id, at, p.ID, g).ContinuesOpenTxn(p.Epoch)
 }
 
-// WriteMarkersBeforeBatch writes the markers that must come before a verified batch in a partition that this
-// broker leads. There are none unless the log has lost some. A guard taken before then fails.
+// WriteMarkersBeforeBatch writes the markers that must precede a verified batch in a partition that
+// this broker leads. There are none unless the log has lost some. Writing one invalidates any guard
+// that was read earlier.
 //
 // Errors: txn.ErrBusy, txn.ErrFenced, ErrNotAvailable.
 func (c *Coordinator) WriteMarkersBeforeBatch(ctx context.Context, id string, p txn.Producer, at metadata.TxnPartition) error {
@@ -69,8 +69,8 @@ func (c *Coordinator) WriteMarkersBeforeBatch(ctx context.Context, id string, p 
 }
 
 // awaitLatestMetadata waits until this broker has applied all metadata that was committed before
-// the call. If batches are not verified, older metadata may lack the transaction that is open in a
-// log.
+// the call. If batches are not verified, older metadata may not contain the transaction that is
+// open in a log.
 func (c *Coordinator) awaitLatestMetadata(ctx context.Context) error {
 	if c.isOnlyBroker() {
 		return nil
@@ -101,8 +101,8 @@ func (m *markerWriter) rewriteAndWait(ctx context.Context, p *replica.Partition,
 	}
 }
 
-// maintainUnsyncedOutcomes periodically rewrites lost transaction markers, and releases the stored
-// outcomes whose markers are synced. It sleeps while no outcome is stored.
+// maintainUnsyncedOutcomes periodically rewrites lost transaction markers, and releases the
+// outcomes whose markers are synced. It sleeps while there are no unsynced outcomes.
 func (c *Coordinator) maintainUnsyncedOutcomes(ctx context.Context) {
 	var releaser txn.OutcomeReleaser
 	recovered, leaderlessAt := wasRecovered(c.o.Quorum.Image()), c.monotonicNow()

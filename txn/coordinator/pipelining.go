@@ -16,7 +16,7 @@ import (
 // for that entry.
 const nextTxnWait = 5 * time.Millisecond
 
-// runningCompletion is where requests wait for the goroutine that completes a transaction.
+// runningCompletion connects waiting requests with the goroutine that completes a transaction.
 type runningCompletion struct {
 	revision uint64
 	awaited  chan struct{} // signalled when a request waits for the completion
@@ -58,8 +58,9 @@ func (c *Coordinator) proposeCompletion(ctx context.Context, t *metadata.Txn, ru
 	c.metrics.completed.Inc()
 }
 
-// addWithCompletion has partitions added in the entry that completes the previous transaction, if
-// that is under way on this broker. It returns false if they still have to be added.
+// addWithCompletion adds partitions in the same metadata entry that completes the previous
+// transaction, if this broker is currently completing it. It returns false if the partitions still
+// have to be added.
 func (c *Coordinator) addWithCompletion(ctx context.Context, id string, q txn.AddRequest, until time.Time) bool {
 	t, _ := c.o.Quorum.Image().Txn(id)
 	if d, _ := c.o.Rules.Add(t, q); !d.Wait {
@@ -81,7 +82,8 @@ func (c *Coordinator) addWithCompletion(ctx context.Context, id string, q txn.Ad
 	return false
 }
 
-// joinCompletion hands q to the completion of t. It returns nil if that cannot take it.
+// joinCompletion attaches q to the running completion of t. It returns nil if there is none, or if
+// the completion cannot include q.
 func (c *Coordinator) joinCompletion(t *metadata.Txn, q txn.AddRequest) *runningCompletion {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -89,7 +91,7 @@ func (c *Coordinator) joinCompletion(t *metadata.Txn, q txn.AddRequest) *running
 	if run == nil || run.revision != t.Revision || run.proposed {
 		return nil
 	}
-	if earlier := run.next; earlier != nil { // a producer writes to several leaders at once
+	if earlier := run.next; earlier != nil { // a producer writes to several leaders concurrently
 		if earlier.Producer != q.Producer || earlier.Version != q.Version {
 			return nil
 		}
@@ -117,8 +119,8 @@ type BeginRequest struct {
 	Partitions []metadata.TxnPartition
 }
 
-// ServeBegin is the coordinator's part of Begin on another broker. It returns an index of the
-// metadata log at which the partitions had been added. Errors as Add.
+// ServeBegin is the coordinator's part of a call of Begin on another broker. It returns an index of
+// the metadata log at which the partitions had been added. Its errors are those of Add.
 func (c *Coordinator) ServeBegin(ctx context.Context, b BeginRequest) (index uint64, err error) {
 	if err = c.checkIsCoordinator(ctx); err == nil {
 		err = c.add(ctx, b.ID, txn.AddRequest{Producer: b.Producer, Partitions: b.Partitions, Version: 2})
@@ -127,8 +129,9 @@ func (c *Coordinator) ServeBegin(ctx context.Context, b BeginRequest) (index uin
 }
 
 // beginAtCoordinator asks the coordinator to add the partitions, if this broker's image does not
-// allow that yet. That is usual right after a commit, and only the coordinator learns at once when
-// the commit's markers are written. It returns false if this broker must decide by itself.
+// allow that yet. That is usual right after a commit, and only the coordinator learns immediately
+// when the commit's markers are written. It returns false if this broker must make the decision
+// locally.
 func (c *Coordinator) beginAtCoordinator(ctx context.Context, id string, q txn.AddRequest) bool {
 	t, _ := c.o.Quorum.Image().Txn(id)
 	coordinator, known := c.o.Quorum.Leader()

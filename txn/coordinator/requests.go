@@ -21,10 +21,10 @@ const (
 	maxDecisions = 50
 )
 
-// Init gives a transactional id to a producer (InitProducerId).
+// Init assigns a producer id and epoch to a transactional id (InitProducerId).
 //
-// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.Init; txn.ErrBusy, also while the metadata log is full;
-// txn.ErrTooManyIDs.
+// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.Init; txn.ErrBusy, also while
+// the metadata log's queue is full; txn.ErrTooManyIDs.
 func (c *Coordinator) Init(ctx context.Context, q txn.InitRequest) (txn.Producer, error) {
 	if err := c.checkIsCoordinator(ctx); err != nil {
 		return txn.Producer{}, err
@@ -62,12 +62,14 @@ func (c *Coordinator) Add(ctx context.Context, id string, p txn.Producer, partit
 	return c.add(ctx, id, txn.AddRequest{Producer: p, Partitions: partitions})
 }
 
-// Begin adds partitions that this broker leads to a transaction, because of the first write to them (transaction version 2). It
-// works on every broker, whose partitions know the transaction when it returns. Errors as Add, except for ErrNotCoordinator.
+// Begin adds partitions that this broker leads to a transaction, on the first write to them
+// (transaction version 2). It works on every broker, and returns once the local partitions know the
+// transaction. Its errors are those of Add, except for ErrNotCoordinator.
 func (c *Coordinator) Begin(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) error {
 	q := txn.AddRequest{Producer: p, Partitions: partitions, Version: 2}
 	// A write that has waited for the previous transaction's marker is checked twice. As in Verify,
-	// the caller's guard makes this broker's image good enough for a yes.
+	// a successful check on this broker's image is sufficient, because the caller appends with a
+	// guard.
 	if cmp.Or(c.verify(id, p, partitions)...) != nil && !c.beginAtCoordinator(ctx, id, q) {
 		if err := c.add(ctx, id, q); err != nil {
 			return err
@@ -108,8 +110,8 @@ func (c *Coordinator) Verify(ctx context.Context, id string, p txn.Producer, par
 // awaitApplied waits until the image that is in effect for some local partitions has caught up with
 // the quorum's for one transactional id. Later writes are then made under an image that contains
 // the transaction. So if a duplicate marker of the previous transaction finds the new one open in
-// the log, the image also shows that its own is complete. That holds here and on any later leader
-// that has copied the write.
+// the log, the image also shows that the previous one is complete. That holds on this broker and on
+// any later leader that has replicated the write.
 func (c *Coordinator) awaitApplied(ctx context.Context, id string, partitions []metadata.TxnPartition) error {
 	return c.awaitImage(ctx, partitions, func(im *metadata.Image) bool {
 		want, known := c.o.Quorum.Image().Txn(id)
@@ -233,7 +235,7 @@ func (c *Coordinator) propose(ctx context.Context, cmd metadata.Command) (applie
 	}
 	applied, err = c.proposalResult(c.o.Quorum.ProposeEach(ctx, []metadata.Command{cmd})[0])
 	if init, ok := cmd.(metadata.InitTxn); ok && init.Revision == 0 && errors.As(err, new(*metadata.PreconditionError)) {
-		return false, fmt.Errorf("%w: %v", txn.ErrTooManyIDs, err) // another new id has taken the last place
+		return false, fmt.Errorf("%w: %v", txn.ErrTooManyIDs, err) // another new id has taken the last free slot
 	}
 	if applied && decides {
 		c.enqueueCompletion(prepare.ID)
@@ -242,7 +244,7 @@ func (c *Coordinator) propose(ctx context.Context, cmd metadata.Command) (applie
 	return applied, err
 }
 
-// proposalResult turns the metadata log's answer to a command into the results of propose.
+// proposalResult converts the metadata log's result for a command into the results of propose.
 func (c *Coordinator) proposalResult(err error) (applied bool, _ error) {
 	var rejected *metadata.PreconditionError
 	switch {
@@ -287,8 +289,10 @@ func (c *Coordinator) awaitNewRevision(ctx context.Context, id string, revision 
 	}
 }
 
-// CurrentImage returns an image that is not older than the call, to describe and list transactions from. A coordinator that
-// was paused or cut off may have been replaced without knowing it, and tools abort what they do not find here.
+// CurrentImage returns an image that is at least as new as the call, for describing and listing
+// transactions. A coordinator that was suspended or partitioned from the others may have been
+// replaced without knowing it, and tools abort the open transactions that the coordinator does not
+// list.
 //
 // Errors: ErrNotCoordinator, ErrNotAvailable.
 func (c *Coordinator) CurrentImage(ctx context.Context) (*metadata.Image, error) {

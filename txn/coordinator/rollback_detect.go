@@ -13,9 +13,10 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// DetectMetadataRollback finds what this broker's logs know of transactions and the metadata does not; see
-// txn.ProducerView.IsAheadOfMetadata. A starting broker calls it before any other method, and before it registers. im
-// is the first current image of this start. Producer ids below firstLocalID may be imported.
+// DetectMetadataRollback finds transaction state that is in this broker's logs but not in the
+// metadata; see txn.ProducerView.IsAheadOfMetadata. A broker calls it at startup, before any other
+// method and before it registers. im is the first current image since startup. Producer ids below
+// firstLocalID may have been imported.
 //
 // Clients can forge producer ids and epochs, so nothing that it finds stops the broker.
 func (c *Coordinator) DetectMetadataRollback(ctx context.Context, im *metadata.Image, firstLocalID int64) {
@@ -24,7 +25,8 @@ func (c *Coordinator) DetectMetadataRollback(ctx context.Context, im *metadata.I
 	ids := sync.OnceValue(func() map[int64]string { return idsByProducer(im) })
 	ahead := map[string][]replica.LocalLog{}
 	for log := range c.o.Set.LocalLogs(im) {
-		// A log that the start has not loaded was idle. After a jump, its producers are not today's.
+		// A log that was not loaded at startup was idle. After a jump of the leader epoch, as at
+		// the end of ingestion, the log's producers are not the current ones.
 		if log.ProducerCount() == 0 || int32(log.Meta.LeaderEpoch)-producer.IngestEpochGap >= log.LastEpoch() {
 			continue
 		}
@@ -65,8 +67,9 @@ func (c *Coordinator) isIntact(l replica.LocalLog) bool {
 	return slices.Contains(l.Meta.ISR, c.o.BrokerID) && !m.Causes.IndicatesLoss() && m.LossPoint.Epoch == 0
 }
 
-// fenceRolledBackIDs takes the first step for each transactional id, given the logs that are ahead of it.
-// An ongoing transaction ends as they say, or its loss is told.
+// fenceRolledBackIDs takes the first fencing step for each transactional id, given the logs that
+// are ahead of its metadata. An ongoing transaction ends with the outcome that those logs show. If
+// that is not possible, it is reported as possible data loss.
 func (c *Coordinator) fenceRolledBackIDs(ctx context.Context, ahead map[string][]replica.LocalLog) {
 	for id, logs := range ahead {
 		c.o.Logger.Warn("partition logs contain newer state for a transactional id than the cluster metadata; "+
@@ -93,13 +96,13 @@ func (c *Coordinator) fenceRolledBackIDs(ctx context.Context, ahead map[string][
 func outcomeFromLogs(ctx context.Context, logs []replica.LocalLog, t *metadata.Txn) (commit, known bool) {
 	q, found := txn.OutcomeRecoveryOfOngoing(t), make([][]txn.MarkerEvidence, 1)
 	for _, l := range logs {
-		_ = searchLog(ctx, l, SearchRequest{Queries: []txn.MarkerQuery{q.MarkerQuery}}, found) // it then gives no evidence
+		_ = searchLog(ctx, l, SearchRequest{Queries: []txn.MarkerQuery{q.MarkerQuery}}, found) // after an error, the log gives no evidence
 	}
 	d, known := q.Resolve(found[0])
 	return d.Outcome == metadata.OutcomeCommit, known
 }
 
-// skipUsedEpochs takes one step of txn.Rules.SkipUsedEpochs, and reports whether none was left.
+// skipUsedEpochs takes one step of txn.Rules.SkipUsedEpochs, and reports whether no step was left.
 func (c *Coordinator) skipUsedEpochs(ctx context.Context, o txn.RolledBackID) bool {
 	t, _ := c.o.Quorum.Image().Txn(o.Txn.ID)
 	d := c.o.Rules.SkipUsedEpochs(t, o, c.wallMillis())
@@ -109,7 +112,8 @@ func (c *Coordinator) skipUsedEpochs(ctx context.Context, o txn.RolledBackID) bo
 	return d.Done()
 }
 
-// finishFencing takes the steps that had to wait for markers.
+// finishFencing takes the remaining steps for the rolled-back transactional ids, which had to wait
+// for markers.
 func (c *Coordinator) finishFencing(ctx context.Context) {
 	for {
 		changed, done := c.nextChange(), true
@@ -123,7 +127,8 @@ func (c *Coordinator) finishFencing(ctx context.Context) {
 	}
 }
 
-// isUsedEpoch reports whether a log had this epoch before the metadata gave it out.
+// isUsedEpoch reports whether a log already had this producer epoch from before a metadata
+// rollback.
 func (c *Coordinator) isUsedEpoch(id string, p txn.Producer) bool {
 	o, ok := c.rolledBackIDs[id]
 	return ok && p.ID == o.Txn.ProducerID && p.Epoch <= o.LastUsedEpoch

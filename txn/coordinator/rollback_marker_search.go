@@ -13,18 +13,18 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// A search reads ever longer parts of a log's end, until it has all that matters or a part had
-// maxSearchBytes. The first part has firstSearchOffsets.
+// A marker search reads increasingly long suffixes of a log, until it has found everything that
+// matters or a suffix reaches maxSearchBytes. The first suffix has firstSearchOffsets offsets.
 const (
 	firstSearchOffsets = 256
 	maxSearchBytes     = 256 << 20
 )
 
-// SearchRequest asks a leader for the markers that tell how forgotten transactions have ended.
+// SearchRequest asks a leader for the markers that show how orphaned transactions have ended.
 type SearchRequest struct {
 	Queries    []txn.MarkerQuery
 	Partitions []metadata.TxnPartition
-	Recovered  bool // only what was written before the last recovery matters
+	Recovered  bool // search only what was written before the last metadata recovery
 }
 
 // SearchResponse holds the evidence for each of SearchRequest.Queries.
@@ -33,7 +33,8 @@ type SearchResponse struct {
 	Complete bool // every partition was searched
 }
 
-// SearchMarkers answers for partitions that this broker leads. The asker may be another broker.
+// SearchMarkers searches the requested partitions that this broker leads. The request may come from
+// another broker.
 func (c *Coordinator) SearchMarkers(ctx context.Context, q SearchRequest) SearchResponse {
 	found := make([][]txn.MarkerEvidence, len(q.Queries))
 	missing := map[metadata.TxnPartition]bool{}
@@ -48,8 +49,9 @@ func (c *Coordinator) SearchMarkers(ctx context.Context, q SearchRequest) Search
 	return SearchResponse{Found: found, Complete: len(missing) == 0}
 }
 
-// leadsWithLongestLog reports whether this broker leads a partition, and expects no replica with a longer
-// log, which may have the markers. Brokers that were started together get followerWait to show theirs.
+// leadsWithLongestLog reports whether this broker leads a partition, and expects no replica to have
+// a longer log, which could contain the markers. After startup, it waits up to followerWait for the
+// followers to report their logs.
 func (c *Coordinator) leadsWithLongestLog(at metadata.TxnPartition) bool {
 	const followerWait = 30 * time.Second
 	p, err := c.o.Set.ByID(at.Topic, at.Partition)
@@ -99,7 +101,8 @@ func searchLog(ctx context.Context, l replica.LocalLog, q SearchRequest, found [
 	return nil
 }
 
-// relevantQueries returns the indexes of the questions that a log with these producers may answer.
+// relevantQueries returns the indexes of the queries for which a log with these producers may have
+// evidence.
 func relevantQueries(producers []producer.Info, list []txn.MarkerQuery) map[int]bool {
 	asked := map[int]bool{}
 	for i, q := range list {
@@ -111,7 +114,8 @@ func relevantQueries(producers []producer.Info, list []txn.MarkerQuery) map[int]
 	return asked
 }
 
-// searchAllLeaders puts questions to all partitions of the cluster.
+// searchAllLeaders sends the queries to the leaders of all partitions of the cluster, and merges
+// their responses.
 func (c *Coordinator) searchAllLeaders(ctx context.Context, q SearchRequest) SearchResponse {
 	byBroker := partitionsByLeader(c.o.Quorum.Image())
 	ctx, cancel := c.contextUntilLeaderChange(ctx, evidenceWait, byBroker)
@@ -148,7 +152,8 @@ func (c *Coordinator) searchOnBroker(ctx context.Context, broker metadata.Broker
 	return a
 }
 
-// partitionsByLeader leaves out copies, whose markers are another cluster's.
+// partitionsByLeader groups all partitions by their leader. It omits those that ingest another
+// cluster's batches, because their markers belong to that cluster.
 func partitionsByLeader(im *metadata.Image) map[metadata.BrokerID][]metadata.TxnPartition {
 	byBroker := map[metadata.BrokerID][]metadata.TxnPartition{}
 	for t := range im.Topics() {

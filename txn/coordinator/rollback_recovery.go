@@ -15,12 +15,13 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// Every broker ends the forgotten transactions in the partitions that it leads; txn.OutcomeRecovery has the
-// rules. A transaction is forgotten if it began before a recovery, which its leader epoch shows, or
-// if DetectMetadataRollback has found it.
+// Every broker ends the orphaned transactions in the partitions that it leads; txn.OutcomeRecovery
+// has the rules. An orphaned transaction is open in a log, but was lost in a metadata rollback.
+// Either it began before a metadata recovery, which its leader epoch shows, or
+// DetectMetadataRollback has found it.
 
 const (
-	// The pause between two looks at all logs grows while they find nothing.
+	// The interval between two scans of all logs grows while they find no orphaned transaction.
 	orphanScanInterval    = 500 * time.Millisecond
 	maxOrphanScanInterval = 5 * time.Second
 	// evidenceWait is how long a transaction of unknown outcome waits for partitions that cannot be
@@ -35,7 +36,7 @@ type openTxn struct {
 	leaderEpoch int32
 }
 
-// orphanedTxn is a forgotten transaction in a partition that this broker leads.
+// orphanedTxn is an orphaned transaction in a partition that this broker leads.
 type orphanedTxn struct {
 	openTxn
 	txn.OutcomeRecovery
@@ -45,12 +46,13 @@ type orphanedTxn struct {
 	recovered bool
 }
 
-// recoveredSince reports whether a recovery lies between two leader epochs of a partition.
+// recoveredSince reports whether a metadata recovery has happened between two leader epochs of a
+// partition.
 func recoveredSince(then int32, now metadata.LeaderEpoch) bool {
 	return int32(now)-producer.RecoveryEpochGap >= then
 }
 
-// isOrphaned reports whether the transaction that is open in l is forgotten.
+// isOrphaned reports whether the transaction that is open in l was lost in a metadata rollback.
 func (m *markerWriter) isOrphaned(l txn.ProducerView) bool {
 	at, first := l.At, l.Guard.First
 	p, err := m.set.ByID(at.Topic, at.Partition)
@@ -62,7 +64,7 @@ func (m *markerWriter) isOrphaned(l txn.ProducerView) bool {
 		return false
 	}
 	then := int32(p.EpochAt(first))
-	if then < 0 { // its first records are deleted, so only the metadata can tell
+	if then < 0 { // its first records are deleted, so only the metadata is left to check
 		return recoveredSince(0, ends.Epoch) && !hasProducer(l.Image, l.ProducerID)
 	}
 	return recoveredSince(then, ends.Epoch) || m.orphanedAtStartup[openTxn{at, first, then}]
@@ -77,7 +79,8 @@ func hasProducer(im *metadata.Image, id int64) bool {
 	return false
 }
 
-// wasRecovered needs to be asked only once, because no broker runs during a recovery.
+// wasRecovered reports whether the metadata has ever been recovered. The result cannot change while
+// the broker runs, because a recovery requires all brokers to be stopped.
 func wasRecovered(im *metadata.Image) bool {
 	for t := range im.Topics() {
 		if slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return recoveredSince(0, p.LeaderEpoch) }) {
@@ -87,7 +90,8 @@ func wasRecovered(im *metadata.Image) bool {
 	return false
 }
 
-// endOrphanedTxns runs until ctx ends, unless there can be no forgotten transaction.
+// endOrphanedTxns periodically ends orphaned transactions, until ctx ends. It returns immediately
+// if there can be none.
 func (c *Coordinator) endOrphanedTxns(ctx context.Context) {
 	if len(c.marker.orphanedAtStartup) == 0 && !wasRecovered(c.o.Quorum.Image()) {
 		return
@@ -105,7 +109,7 @@ func (c *Coordinator) endOrphanedTxns(ctx context.Context) {
 func (c *Coordinator) orphanedTxns() (all []orphanedTxn) {
 	for log := range c.o.Set.LocalLogs(c.o.Quorum.Image()) {
 		if log.Meta.Leader != c.o.BrokerID || log.StableOffset() >= log.HighWatermark() {
-			continue // no consumer is held back; Producers would load the log
+			continue // no consumer is blocked, and Producers would load the log
 		}
 		for _, p := range log.Producers() {
 			if p.TxnFirst < 0 {
@@ -127,8 +131,9 @@ func (c *Coordinator) orphanedTxns() (all []orphanedTxn) {
 	return all
 }
 
-// recoverOutcomes ends those transactions that need not wait any longer. It takes and returns since when
-// each has been waiting.
+// recoverOutcomes searches for the outcomes of orphaned transactions, and ends those that need not
+// wait for more evidence. before and the result hold the time since which each transaction has been
+// waiting.
 func (c *Coordinator) recoverOutcomes(ctx context.Context, all []orphanedTxn, before map[openTxn]time.Duration,
 ) map[openTxn]time.Duration {
 	if len(all) == 0 {
@@ -157,7 +162,8 @@ func (c *Coordinator) recoverOutcomes(ctx context.Context, all []orphanedTxn, be
 	return since
 }
 
-// endOrphanedTxn starts to write the marker. The next round sees whether that has worked.
+// endOrphanedTxn starts to write the marker of an orphaned transaction. The next scan shows whether
+// the write has succeeded.
 func (c *Coordinator) endOrphanedTxn(f orphanedTxn, d metadata.TxnDecision, known bool) {
 	if g, err := f.part.TxnGuard(d.ProducerID); err != nil || g != f.guard {
 		return
@@ -183,9 +189,9 @@ func (c *Coordinator) reportUncertainAbort(l replica.LocalLog, producerID, first
 		"aborted, because the restored metadata does not record whether it was committed", producerID))
 }
 
-// deferUndecidedReleases drops the releases of transactions that were ongoing at a recovery, as long as the
-// leader of one of their partitions may still ask which the others are. seen is when a partition of
-// such a transaction last had no leader.
+// deferUndecidedReleases filters out the releases for transactions that were ongoing at a metadata
+// recovery, as long as the leader of one of their partitions may still need the list of the other
+// partitions. seen is the last time at which a partition of such a transaction had no leader.
 func (c *Coordinator) deferUndecidedReleases(releases []metadata.Command, seen *time.Duration) []metadata.Command {
 	im := c.o.Quorum.Image()
 	held := map[string]bool{}

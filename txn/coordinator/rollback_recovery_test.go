@@ -12,7 +12,7 @@ func TestOutcomeRecoveryTimesOutOnUnreachableLeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeMetadataLog(t)
 		c, s := l.join(2, nil)
-		at := l.topic("t", 2, 3)[0] // broker 3 does not answer
+		at := l.topic("t", 2, 3)[0] // broker 3 does not respond
 		part, err := s.set.ByID(at.Topic, 0)
 		if err != nil {
 			t.Fatal(err)

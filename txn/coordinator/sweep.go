@@ -19,7 +19,8 @@ const (
 	maxCommandsPerProposal = 256
 )
 
-// sweep periodically completes orphaned and parked transactions, and aborts timed-out ones.
+// sweep periodically starts the completion of prepared transactions that are parked or that no
+// goroutine is completing, and aborts timed-out transactions.
 func (c *Coordinator) sweep(ctx context.Context) {
 	sweepTimer, abort := time.NewTimer(timeutil.UntilTick(time.Now(), sweepInterval)), time.NewTicker(c.o.AbortInterval)
 	defer sweepTimer.Stop()
@@ -55,7 +56,7 @@ func (c *Coordinator) enqueuePrepared() {
 	}
 }
 
-// pruneParked forgets the parked transactions that are complete, or that another coordinator has
+// pruneParked removes the parked transactions that are complete, or that another coordinator has
 // taken over.
 func (c *Coordinator) pruneParked() {
 	im, leads := c.o.Quorum.Image(), c.o.Quorum.IsLeader()

@@ -1,4 +1,5 @@
-// Package replicatest sets up log directories and metadata for tests that run partitions without a node.
+// Package replicatest sets up log directories and metadata for tests that run a replica.Set without
+// a whole broker.
 package replicatest
 
 import (
@@ -28,13 +29,13 @@ func OpenDirs(t testing.TB, o storage.DirsOptions) *storage.Dirs {
 	return dirs
 }
 
-// CacheDurabilitySettings returns broker settings with karst.durability=cache. A test that does not run the directories'
-// sync workers needs them, or no record is ever committed.
+// CacheDurabilitySettings returns broker settings with karst.durability=cache. A test that does not
+// run the sync workers of the log directories needs them, or no record is ever committed.
 func CacheDurabilitySettings() map[string]string {
 	return map[string]string{"karst.durability": "cache"}
 }
 
-// Replicas is the part of replica.Set that follows the image.
+// Replicas is the part of replica.Set that applies metadata images.
 type Replicas interface {
 	Apply(context.Context, *metadata.Image, metadata.Delta) error
 }

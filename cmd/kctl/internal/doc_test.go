@@ -1,3 +1,3 @@
-// These tests need only what a command's package exports. They share one binary, because linking one
-// for each command takes seconds, and their tests take milliseconds.
+// These tests use only what each command's package exports. They share one test binary, because
+// linking a binary for each command takes seconds, while the tests take milliseconds.
 package internal_test

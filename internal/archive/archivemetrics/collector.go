@@ -1,7 +1,8 @@
-// Package archivemetrics shows a broker's part of the status of tiering and backups as Prometheus metrics.
+// Package archivemetrics exports a broker's status of tiered storage, backups and restores as
+// Prometheus metrics.
 //
 // The values are those of `kctl store status` and `kctl backup status`. An unknown value has no
-// series: a lag of 0 would be read as "all uploaded".
+// series, because a lag of 0 would be read as "all uploaded".
 package archivemetrics
 
 import (

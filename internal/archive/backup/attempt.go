@@ -19,23 +19,25 @@ import (
 )
 
 const (
-	// maxTxnHold is the longest time for which a backup keeps transactions from committing or
+	// maxTxnHold is the longest time for which a backup blocks transactions from committing or
 	// aborting.
 	maxTxnHold = time.Second
-	// callTimeout is the timeout of one call to a leader. Calls during maxTxnHold have a shorter one.
+	// callTimeout is the timeout of one call to a leader. Calls made while transactions are blocked
+	// have a shorter one.
 	callTimeout = 5 * time.Second
-	// maxNotes is how many lagging partitions the result of a backup names.
+	// maxNotes is how many lagging partitions the result of a backup lists.
 	maxNotes = 10
 )
 
-// attempt is one attempt of the controller to find the offsets at which a backup ends.
+// attempt is one attempt by the controller to choose a backup's end offsets and to have the
+// partitions uploaded up to them.
 //
 // The controller takes all partition leaders through the same steps. They pause their uploads,
 // choose an offset in each partition while no transaction can end, and then upload up to those
-// offsets. Only the choice needs transactions to wait, for maxTxnHold at most; producers are never
-// stopped. A leader that fails or is too slow does not block the others: its partitions are marked
-// as lagging, which makes the backup partial. internal/archive/backup_range.go explains why the offsets are
-// consistent with each other.
+// offsets. Transactions wait only while the offsets are chosen, for at most maxTxnHold; producers
+// are never stopped. A leader that fails or is too slow does not block the others: its partitions
+// are marked as lagging, which makes the backup partial. Package archive explains in
+// backup_range.go why the offsets are consistent with each other.
 type attempt struct {
 	t       *term
 	id      uint64
@@ -68,8 +70,8 @@ func newAttempt(t *term, im *metadata.Image) *attempt {
 	return c
 }
 
-// takeBackup runs all steps of one attempt at a backup. It returns the backup, still without a name
-// and an expiry, and notes that say why the backup is partial, if it is.
+// takeBackup runs all steps of the attempt. It returns the backup, still without a name and an
+// expiry, and notes that explain why the backup is partial, if it is.
 func (c *attempt) takeBackup(ctx context.Context, from *metadata.Image) (*archive.Backup, []kctlmsg.Note, error) {
 	c.runStep(ctx, stepBegin, from.Index())
 	im, disturbed := c.chooseOffsets(ctx)
@@ -101,8 +103,8 @@ func (c *attempt) chooseOffsets(ctx context.Context) (*metadata.Image, error) {
 	}
 	if err == nil {
 		for _, step := range []int32{stepInternal, stepOthers} {
-			// Each step gets only a part of maxTxnHold, so that a leader that does not answer leaves
-			// time for the next step and for the Raft barrier after it.
+			// Each step gets only a part of maxTxnHold, so that an unresponsive leader leaves time
+			// for the next step and for the Raft barrier after it.
 			asking, cancel := context.WithTimeout(ctx, maxTxnHold*2/5)
 			c.runStep(asking, step, metadata.LastTxnEndIndex(before))
 			cancel()
@@ -118,7 +120,7 @@ func (c *attempt) chooseOffsets(ctx context.Context) (*metadata.Image, error) {
 	return after, nil
 }
 
-// runStep sends a step to all brokers in parallel, and waits for their answers. A broker first
+// runStep sends a step to all brokers in parallel, and waits for their responses. A broker first
 // waits until it has applied the metadata log up to index.
 func (c *attempt) runStep(ctx context.Context, step int32, index uint64) {
 	var asking sync.WaitGroup
@@ -150,8 +152,8 @@ func (c *attempt) uploadBacklog() (total, largest int64) {
 	return total, largest
 }
 
-// abandon tells the brokers that failed in a step that this attempt at a backup is over. Those
-// brokers then resume their periodic uploads at once, without waiting for their lease to expire.
+// abandon notifies the brokers that failed in a step that this attempt is over. Those brokers then
+// resume their periodic uploads immediately, without waiting for their lease to expire.
 func (c *attempt) abandon(ctx context.Context) {
 	c.brokers = slices.DeleteFunc(c.brokers, func(b *participant) bool { return b.failure == nil })
 	for _, b := range c.brokers {
@@ -162,8 +164,8 @@ func (c *attempt) abandon(ctx context.Context) {
 	c.runStep(ctx, stepAbandon, 0)
 }
 
-// collectReports adds an entry to point.Cuts for each partition that is backed up. The notes name
-// the partitions whose upload did not reach the backup's end offset.
+// collectReports adds an entry to backup.Ranges for each partition that is backed up. The notes
+// list the partitions whose upload did not reach the backup's end offset.
 func (c *attempt) collectReports(backup *archive.Backup) (notes []kctlmsg.Note) {
 	im, lagging := backup.Image, 0
 	reports, reported, failures := c.reports()
@@ -214,7 +216,7 @@ func (c *attempt) reports() (
 	return reports, topics, failures
 }
 
-// unreportedReason says why a leader has not reported a partition.
+// unreportedReason returns why a leader has not reported a partition.
 func unreportedReason(leader metadata.BrokerID, failures map[metadata.BrokerID]error) string {
 	switch {
 	case leader == metadata.NoBroker:

@@ -21,7 +21,7 @@ func TestBackupContainsTheSchemaOfEveryRecord(t *testing.T) {
 		})
 		r.onStep(func(_ context.Context, to metadata.BrokerID, _ int32) error {
 			if to == 3 {
-				time.Sleep(time.Millisecond) // broker 2 has its step first
+				time.Sleep(time.Millisecond) // broker 2 executes its step first
 				r.write(schemas, false)
 				r.write(data, false)
 			}

@@ -27,7 +27,7 @@ func TestBackupHasNoGroupOffsetAheadOfItsRecords(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		r.onStep(func(_ context.Context, to metadata.BrokerID, _ int32) error {
 			if to == 2 {
-				time.Sleep(time.Millisecond) // broker 3 has its step first
+				time.Sleep(time.Millisecond) // broker 3 executes its step first
 				r.write(data, false)
 				r.write(groups, false)
 			}
@@ -64,9 +64,9 @@ func TestTxnCommitWaitsWhileEndOffsetsAreChosen(t *testing.T) {
 
 // Each of these events disturbs the first attempt at a backup, during or after the step that
 // chooses the offset in "t". A record is written with the event, and a backup from that attempt
-// would lack it.
+// would be missing it.
 //
-// A cut is taken again if a transaction ended in it, or a leader changed.
+// The attempt is repeated if a transaction ended or a leader changed during it.
 func TestBackupIsRetriedAfterTxnEndOrLeaderChange(t *testing.T) {
 	for name, happen := range map[string]func(*testCluster, metadata.Command) error{
 		"a deposed controller commits": func(r *testCluster, commit metadata.Command) error { return r.propose(commit) },
@@ -109,8 +109,8 @@ func TestTopicDeletedDuringBackupIsOmitted(t *testing.T) {
 	})
 }
 
-// The metadata shows the transaction as complete. So if the backup lacked its marker, a restore
-// would abort its records.
+// The metadata shows the transaction as complete. So if its marker were missing from the backup, a
+// restore would abort its records.
 func TestNoEndOffsetIsChosenWhileTxnMarkerIsLost(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		r.apply(r.begin())

@@ -23,7 +23,7 @@ func (t *term) claimEmptyStore(ctx context.Context) error {
 	if err := backupstore.ClaimEmpty(ctx, t.o.Store, im.ClusterID()); err != nil {
 		return err
 	}
-	_ = t.writeHeartbeat(ctx, archive.Owner{Cluster: im.ClusterID(), Generation: 1}) // runHeartbeats tries again
+	_ = t.writeHeartbeat(ctx, archive.Owner{Cluster: im.ClusterID(), Generation: 1}) // runHeartbeats retries
 	return t.o.Quorum.Propose(ctx, metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}})
 }
 
@@ -73,7 +73,7 @@ func (t *term) reclaimStore(ctx context.Context, q kctlmsg.ClaimStoreRequest, a 
 	t.mu.Unlock()
 	t.o.Logger.Info("claimed the object store", "generation", held.Generation, "partitions", len(plan.Adopt))
 	if q.OtherLosesStore {
-		return t.writeInterim(ctx) // a take-over needs a point of the last owner
+		return t.writeInterim(ctx) // a takeover needs a backup from the last owner
 	}
 	return nil
 }

@@ -25,27 +25,28 @@ const (
 	// pollInterval is how often the controller checks whether a backup is due. It polls because the
 	// settings may change at any time.
 	pollInterval = time.Second
-	// maxRetryBackoff bounds the pause after a failure, which begins at pollInterval and doubles.
+	// maxRetryBackoff limits the backoff after a failure, which begins at pollInterval and doubles.
 	maxRetryBackoff = time.Minute
 	// maxFirstGCDelay is the longest that a new controller waits before its first garbage collection.
 	// The wait lets a backup that the previous controller was still writing arrive in the store.
 	maxFirstGCDelay = 10 * time.Minute
-	// checkTimeout is the longest that a backup or a garbage collection waits for an audit.
+	// checkTimeout is the longest that a backup or a garbage collection waits for an integrity
+	// check.
 	checkTimeout = 10 * time.Minute
 	// maxJobs is how many users' requests are remembered with their results. At most maxJobs/4
 	// requests may wait in the queue.
 	maxJobs = 64
 )
 
-// term is the backup work of the controller during one Raft term.
+// term is the controller's backup work during one Raft term.
 //
-// One goroutine makes the scheduled backups and runs users' requests, one at a time; a second
-// collects garbage, a third looks for lost objects, and a fourth counts the objects by their keys.
-// Nothing is handed to the next controller.
-// It lists the backups in the store, and the time of the newest tells it when the next is due, so
-// the schedule survives elections without any entry in the metadata log. A broker can be deposed
-// without knowing it yet, so before it writes or deletes it passes a Raft barrier and checks that
-// its term still lasts (see image).
+// One goroutine makes the scheduled backups and runs users' requests, one at a time. Others collect
+// garbage, write heartbeats, look for lost objects, and count the objects by encryption key.
+//
+// No state is passed to the next controller. It lists the backups in the store, and derives from
+// the time of the newest one when the next is due, so the schedule survives elections without any
+// entry in the metadata log. A broker can be deposed without knowing it yet, so before it writes or
+// deletes, it passes a Raft barrier and checks that its term is still current (see image).
 type term struct {
 	*Service
 	number       uint64
@@ -53,7 +54,7 @@ type term struct {
 	collector    *gc.Collector
 	checker      *repair.Checker
 	census       *repair.KeyCensus
-	checkedClaim metadata.StoreOwnership // the claim for which runBackups has last asked for an audit
+	checkedClaim metadata.StoreOwnership // the claim for which runBackups last requested an integrity check
 	jobs         chan *job
 	// writing is a lock that is held from reading a backup's metadata image until its PUT returns,
 	// so that backups reach the store in the order of their images.
@@ -61,7 +62,7 @@ type term struct {
 	stale   atomic.Bool // the backups must be listed again
 	warned  atomic.Bool // the warning about unencrypted password hashes has been logged
 	key     storereader.KeyCheck
-	// unclaimed says that the cluster had no claim on the store when a backup last failed.
+	// unclaimed indicates that the cluster had no claim on the store when a backup last failed.
 	unclaimed atomic.Bool
 
 	mu struct {
@@ -130,7 +131,7 @@ func (t *term) runBackups(ctx context.Context) {
 	defer poll.Stop()
 	var retry struct {
 		// The backoff after a failure. It ends early if the ownership of the store changes, which
-		// may have mended the failure.
+		// may have resolved the failure.
 		at       time.Time
 		failures int
 		claim    metadata.StoreOwnership
@@ -154,7 +155,7 @@ func (t *term) runBackups(ctx context.Context) {
 				continue
 			}
 			t.recordFailure([]kctlmsg.Note{{Text: err.Error()}})
-			// Two clusters that compete for one store both give up. The jitter keeps them from
+			// If two clusters compete for one store, both may fail. The jitter keeps them from
 			// colliding again.
 			backoff := timeutil.Backoff{First: pollInterval, Max: maxRetryBackoff, Jitter: true}
 			retry.at, retry.claim = time.Now().Add(backoff.Delay(retry.failures)), claim
@@ -195,8 +196,8 @@ func (t *term) backUpIfDue(ctx context.Context) (time.Duration, error) {
 	return 0, t.createBackup(ctx, false, repair.DepthSuspects, new(kctlmsg.CreatedBackup))
 }
 
-// checkAfterNewClaim asks for an audit when the term begins, after a claim, and after a restore of the
-// whole cluster.
+// checkAfterNewClaim requests an integrity check when the term begins, after a claim, and after a
+// restore of the whole cluster.
 func (t *term) checkAfterNewClaim() {
 	im := t.o.Quorum.Image()
 	claim := metadata.ArchivesOf(im).Ownership()
@@ -210,7 +211,8 @@ func (t *term) checkAfterNewClaim() {
 	}
 }
 
-// awaitCheck asks for an audit, and waits for at most checkTimeout until it has mended what it can.
+// awaitCheck requests an integrity check, and waits for at most checkTimeout until the check has
+// repaired what it can.
 func (t *term) awaitCheck(ctx context.Context, depth repair.Depth) {
 	select {
 	case <-t.checker.Request(depth):
@@ -262,8 +264,8 @@ func (t *term) scanBackups(ctx context.Context) error {
 	return nil
 }
 
-// recordBackupLocked records a backup as the newest one. It ignores other clusters' backups, and the
-// points that only record what was uploaded.
+// recordBackupLocked records a backup as the newest one. It ignores other clusters' backups,
+// interim backups, and the backups of deleted topics.
 func (t *term) recordBackupLocked(h archive.BackupHeader) {
 	if !h.IsRegular() || h.Cluster != t.o.Quorum.Image().ClusterID() {
 		return
@@ -297,7 +299,7 @@ func (t *term) runGarbageCollection(ctx context.Context) {
 	}
 }
 
-// recordFailure records why the last attempt gave no complete backup. nil clears the failure.
+// recordFailure records why the last attempt produced no complete backup. nil clears the failure.
 func (t *term) recordFailure(notes []kctlmsg.Note) {
 	t.mu.Lock()
 	repeated := slices.Equal(t.mu.failed, notes)
@@ -326,7 +328,7 @@ func (t *term) hasClaim() bool {
 	return metadata.ArchivesOf(t.o.Quorum.Image()).Ownership().State != metadata.OwnershipNone
 }
 
-// failedBackup owns the failure of a term's last backup.
+// failedBackup is the owner, in the failure tracker, of the failure of a term's last backup.
 type failedBackup struct{ t *term }
 
 // Ended reports whether the term is over, or the cluster has taken the store over since.

@@ -220,7 +220,7 @@ func TestEmptyPrefixCanBeClaimedAfterACancelledTakeOver(t *testing.T) {
 }
 
 // The controller has long failed to take ownership of the store, and is backing off, when a
-// take-over changes the ownership.
+// takeover changes the ownership.
 func TestBackupsStartAsSoonAsOwnershipIsRegained(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		r.apply(metadata.ReleaseStoreOwnership{})
@@ -255,7 +255,7 @@ func TestOwnerWritesHeartbeatsUntilItIsReplaced(t *testing.T) {
 		if dollars := (float64(puts)*0.005 + float64(gets)*0.0004) / 1000 * 6 * 24 * 31; dollars > 2 {
 			t.Errorf("%d PUTs and %d GETs in ten minutes cost $%.2f a month", puts, gets, dollars)
 		}
-		synctest.Wait() // for a sign that is due at this very moment
+		synctest.Wait() // for a heartbeat that is due at this very moment
 		r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: uuid.UUID{0xf}, Generation: 2}.Encode())
 		if _, err := backupstore.WatchOwner(r.t.Context(), r.store, nil); err != nil {
 			t.Errorf("the watch of a replaced owner gives %v", err)
@@ -264,7 +264,7 @@ func TestOwnerWritesHeartbeatsUntilItIsReplaced(t *testing.T) {
 }
 
 func TestIntactBackupIsKeptWhileNewerOnesAreCorrupt(t *testing.T) {
-	for _, corrupt := range []int{1, 5} { // 5 are more than an audit covers
+	for _, corrupt := range []int{1, 5} { // 5 are more than an integrity check covers
 		inBubble(t, func(r *testCluster) {
 			var made []*archive.Backup
 			for range 2 + corrupt {
@@ -297,7 +297,7 @@ func TestIntactBackupIsKeptWhileNewerOnesAreCorrupt(t *testing.T) {
 	}
 }
 
-// An abandoned backup is used only by its name.
+// An abandoned backup is used only if it is requested by name.
 func TestClaimAbandonsTheBackupsOfTheOtherCluster(t *testing.T) {
 	for _, c := range []struct {
 		other      uuid.UUID

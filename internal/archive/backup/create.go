@@ -19,28 +19,28 @@ import (
 
 const (
 	// attempts is how often a complete and consistent backup is tried before a partial backup is
-	// accepted. The pauses between the attempts begin at firstAttemptBackoff and grow fourfold, so that
-	// together they outlast the election of new leaders.
+	// accepted. The backoff between attempts begins at firstAttemptBackoff and grows fourfold, so
+	// that the attempts span the election of new leaders.
 	attempts            = 4
 	firstAttemptBackoff = 250 * time.Millisecond
 	// backlogTimeout is how long a backup waits for a large backlog of uploads that does not
 	// shrink.
 	backlogTimeout = time.Minute
-	// minInterimRetention is the least retention of an interim point, the partial backup that garbage
-	// collection writes if there is no recent backup. The interim point must outlast that garbage
+	// minInterimRetention is the minimum retention of an interim backup, which garbage collection
+	// writes if there is no recent backup. The interim backup must not expire during that garbage
 	// collection, however short the retention of backups is.
 	minInterimRetention = time.Hour
 )
 
 // createBackup makes a backup. It returns an error only if nothing was written: a partial backup is
-// no error. The store is audited to the given depth first.
+// not an error. It first runs an integrity check of the given depth.
 func (t *term) createBackup(ctx context.Context, keep bool, depth repair.Depth, a *kctlmsg.CreatedBackup) error {
 	if err := t.prepareStore(ctx); err != nil {
 		return err
 	}
 	im, err := t.imageIfOwner(ctx)
 	if storereader.IsMissingOrCorrupt(err) || errors.As(err, new(*archive.RejectedError)) {
-		t.awaitCheck(ctx, repair.DepthSuspects) // writes a lost owner object again
+		t.awaitCheck(ctx, repair.DepthSuspects) // rewrites a lost owner object
 		im, err = t.imageIfOwner(ctx)
 	}
 	switch {
@@ -69,7 +69,7 @@ func (t *term) createBackup(ctx context.Context, keep bool, depth repair.Depth, 
 			return ctx.Err()
 		}
 	}
-	if !a.Backup.Partial && t.status().SampledMs == 0 { // the first backup does not wait an hour for its sample
+	if !a.Backup.Partial && t.status().SampledMs == 0 { // sample the first backup now, and not in an hour
 		t.awaitCheck(ctx, repair.DepthListing)
 	}
 	return nil
@@ -165,8 +165,8 @@ func (t *term) writeInterim(ctx context.Context) error {
 	return t.writeBackup(ctx, &archive.Backup{BackupHeader: head, Image: im}, false)
 }
 
-// writeBackup puts a backup into the object store, after the points of the topics that were deleted
-// before it. The caller holds t.writing.
+// writeBackup writes a backup to the object store, after the backups of the topics that were
+// deleted before it. The caller holds t.writing.
 func (t *term) writeBackup(ctx context.Context, p *archive.Backup, keep bool) error {
 	if err := t.writeDeletions(ctx); err != nil {
 		return err
@@ -174,7 +174,7 @@ func (t *term) writeBackup(ctx context.Context, p *archive.Backup, keep bool) er
 	return t.putBackup(ctx, p, metadata.StampOf(p.Image), keep)
 }
 
-// putBackup gives a point its name and expiry, and puts it into the object store.
+// putBackup gives a backup its name and expiry, and stores it in the object store.
 func (t *term) putBackup(ctx context.Context, p *archive.Backup, stamp metadata.Stamp, keep bool) error {
 	im, err := t.imageIfOwner(ctx)
 	if err != nil {

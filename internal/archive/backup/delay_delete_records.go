@@ -9,9 +9,9 @@ import (
 
 // Kafka Streams calls DeleteRecords on its repartition topics for what it has consumed, every 30 s
 // in each thread. If that removes records after a backup has chosen its offsets and before they are
-// uploaded, a restored application would miss them, so the backup must be tried again. A large
-// application would make every attempt fail. Therefore DeleteRecords is delayed while a backup's
-// cut is under way, for the partitions that lose records in no other way.
+// uploaded, a restored application would miss them, so the backup must be retried. A large
+// application would make every attempt fail. DeleteRecords is therefore delayed during a backup
+// attempt, for the partitions that lose records in no other way.
 
 // maxDeletionDelay is how long DeleteRecords is delayed at most, counted from the beginning of an
 // attempt at a backup. It is below the timeouts of clients. Without a limit, an unreachable object
@@ -52,8 +52,9 @@ func (d *delayedDeletions) release() {
 	}
 }
 
-// DelayDeleteRecords delays a DeleteRecords request if a running backup still needs the records of p. It then
-// returns true, and calls deletion later. If it returns false, the caller deletes at once.
+// DelayDeleteRecords delays a DeleteRecords request if a running backup still needs the records of
+// p. It then returns true, and calls deletion later. If it returns false, the caller deletes the
+// records immediately.
 func (s *Service) DelayDeleteRecords(p *replica.Partition, deletion func()) bool {
 	s.leader.mu.Lock()
 	c := s.leader.active

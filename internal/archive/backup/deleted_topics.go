@@ -13,15 +13,17 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// A deleted topic can be restored from a point with the image from just before its deletion; see
-// archive.BackupHeader.Deletion. The deletion does not wait for the store, so every broker remembers
-// that image until the store has the point, and whoever is the controller writes it.
+// A deleted topic can be restored from a backup that has the image from just before the deletion;
+// see archive.BackupHeader.Deletion. The deletion does not wait for the store, so every broker
+// retains that image until the store has the backup, and whichever broker is the controller writes
+// it.
 //
-// It is written before any later point. So garbage collection, which keeps all that follows its
-// horizon, cannot delete the topic's objects first. And the name of any point from the deletion on
-// shows that nothing is left to do, as after a replay of the metadata log.
+// That backup is written before any later one. So garbage collection, which keeps everything that
+// follows its horizon, cannot delete the topic's objects first. For the same reason, any backup
+// whose name is at or after the deletion shows that nothing is left to do, for example after a
+// replay of the metadata log.
 
-// recordDeletedTopics sees to the points of deleted topics, until ctx ends.
+// recordDeletedTopics makes sure that the backups of deleted topics get written, until ctx ends.
 func (s *Service) recordDeletedTopics(ctx context.Context) {
 	work := taskhealth.Task{Kind: taskhealth.Backups, Name: "the backup of a deleted topic", Grace: taskhealth.FailoverGrace}
 	backoff := timeutil.Backoff{First: pollInterval, Max: 10 * time.Second}
@@ -49,8 +51,8 @@ func (s *Service) recordDeletedTopics(ctx context.Context) {
 	}
 }
 
-// processDeletions writes the missing points if this broker is the controller, and forgets the
-// deletions that need none any more.
+// processDeletions writes the missing backups of deleted topics if this broker is the controller,
+// and removes the deletions that no longer need one from the list.
 func (s *Service) processDeletions(ctx context.Context) error {
 	t := s.term.Load()
 	if t == nil {
@@ -64,7 +66,8 @@ func (s *Service) processDeletions(ctx context.Context) error {
 	return t.writeDeletions(ctx)
 }
 
-// unrecordedDeletions returns the deletions that still need a point, and forgets the others.
+// unrecordedDeletions returns the deletions that still need a backup, and removes the others from
+// the list.
 func (s *Service) unrecordedDeletions(ctx context.Context) ([]deletedTopic, error) {
 	all, im := s.o.Deleted.list(), s.o.Quorum.Image()
 	for i, d := range all {
@@ -85,7 +88,7 @@ func isBackupObject(o objstore.Object) bool {
 	return ok && k.Kind == archive.KindBackup
 }
 
-// writeDeletions writes the points of the deleted topics. The caller holds t.writing.
+// writeDeletions writes the backups of the deleted topics. The caller holds t.writing.
 func (t *term) writeDeletions(ctx context.Context) error {
 	due, err := t.unrecordedDeletions(ctx)
 	if err != nil {

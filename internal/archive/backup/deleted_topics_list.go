@@ -17,8 +17,9 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// DeletedTopics lists the deletions of archived topics whose points may not be in the store yet.
-// Each has a file, because the store may be down for longer than the metadata log reaches back.
+// DeletedTopics lists the deletions of archived topics whose backups may not be in the store yet.
+// Each deletion is saved in a file, because the store may be unavailable for longer than the
+// metadata log is retained.
 type DeletedTopics struct {
 	dir   string // empty for a broker without a disk
 	wall  func() time.Time
@@ -30,7 +31,7 @@ type DeletedTopics struct {
 	}
 }
 
-// deletedTopic stands for all topics that one entry of the metadata log has deleted.
+// deletedTopic represents all topics that one entry of the metadata log has deleted.
 type deletedTopic struct {
 	index  uint64
 	millis int64
@@ -70,8 +71,8 @@ func OpenDeletedTopics(dir string, wall func() time.Time) (*DeletedTopics, error
 	return l, failed
 }
 
-// Observe is for quorum.Options.OnDeletion. It ignores a topic without an archive, and one that a
-// restore has not finished.
+// Observe is the callback for quorum.Options.OnDeletion. It ignores a topic without an archive, and
+// one that a restore has not finished.
 func (l *DeletedTopics) Observe(index uint64, before *metadata.Image, t *metadata.Topic) {
 	archives := metadata.ArchivesOf(before)
 	if archives.Ownership().State != metadata.OwnershipHeld || beingRestored(before)[t.ID] {
@@ -125,7 +126,7 @@ func (l *DeletedTopics) forget(d deletedTopic) {
 	l.files.Lock()
 	defer l.files.Unlock()
 	if l.dir != "" {
-		_ = os.Remove(filepath.Join(l.dir, d.file())) // a file that stays is forgotten after the next start
+		_ = os.Remove(filepath.Join(l.dir, d.file())) // a leftover file is removed after the next restart
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -21,7 +21,7 @@ func TestDeletedTopicBackupIsRetainedAcrossControllers(t *testing.T) {
 			r.must(errors.Join(r.brokers[3].UploadTo(r.t.Context(), []archive.UploadTarget{{PartitionID: data, End: end}})...))
 		}
 		upload(100)
-		time.Sleep(time.Minute) // a sweep writes an interim point
+		time.Sleep(time.Minute) // garbage collection writes an interim backup
 		upload(1000)
 		before := r.image()
 		topic, _ := before.TopicByID(data.Topic)

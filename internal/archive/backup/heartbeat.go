@@ -11,8 +11,9 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// runHeartbeats shows other clusters that the store's owner runs, until ctx ends; see
-// backupstore.WatchOwner. It passes no Raft barrier, because a deposed controller is alive too.
+// runHeartbeats shows other clusters that the store's owner is running, until ctx ends; see
+// backupstore.WatchOwner. It uses no Raft barrier, because the heartbeat of a deposed controller is
+// equally good evidence of that.
 func (t *term) runHeartbeats(ctx context.Context) {
 	backoff := timeutil.Backoff{First: pollInterval, Max: backupstore.HeartbeatInterval}
 	for failures := 0; ctx.Err() == nil; {

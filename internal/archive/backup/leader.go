@@ -14,22 +14,22 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// The steps of a backup's cut, which the controller sends to each broker. The numbers are part of
-// the protocol between brokers. A leader reports its offsets only in stepUpload, so the messages
-// stay small while transactions are held back.
+// The steps of a backup attempt, which the controller sends to each broker. The numbers are part of
+// the inter-broker protocol. A leader reports its offsets only in stepUpload, so the messages stay
+// small while transactions are blocked.
 const (
-	stepBacklog  = 1 // asks how many bytes wait for upload; it is not part of a cut
+	stepBacklog  = 1 // asks how many bytes are pending upload; not part of an attempt
 	stepBegin    = 2 // pauses the periodic uploads, so that none passes the backup's end offsets
 	stepInternal = 3 // chooses the offsets in the internal topics
 	stepOthers   = 4 // chooses the offsets in the users' topics
 	stepUpload   = 5 // chooses the schema topic's offsets and uploads; repeated until that is done
-	stepAbandon  = 6 // gives up this attempt at a backup, and resumes the periodic uploads
+	stepAbandon  = 6 // abandons the attempt, and resumes the periodic uploads
 )
 
 const (
 	// lease is how long a broker keeps its uploads paused without a call from the controller.
 	lease = 15 * time.Second
-	// uploadWait is how long a leader waits for its uploads in one stepUpload before it answers.
+	// uploadWait is how long a leader waits for its uploads in one stepUpload before it responds.
 	uploadWait = time.Second
 	// uploadTimeout is the longest time for which a leader uploads for one backup.
 	uploadTimeout = 30 * time.Minute
@@ -37,7 +37,7 @@ const (
 
 var errNoAttempt = errors.New("the broker abandoned this backup attempt")
 
-// Uploader is the uploader of the partitions that this broker leads.
+// Uploader uploads the partitions that this broker leads.
 type Uploader interface {
 	// Backlog returns how many bytes of backed-up partitions wait for upload: in total, and in the
 	// partition that has most.
@@ -47,17 +47,17 @@ type Uploader interface {
 	// UploadTo uploads each partition exactly up to its target offset. It returns an error, or nil,
 	// for each target.
 	UploadTo(context.Context, []archive.UploadTarget) []error
-	// Repair uploads lost pieces again from this broker's replica, which need not lead. It returns those
-	// that it has stored under their own names.
+	// Repair uploads lost data objects again from this broker's replica, which need not be the
+	// leader. It returns those that it has stored under their original names.
 	Repair(context.Context, archive.RepairRequest) ([]metadata.ObjectName, error)
 }
 
-// leader does a broker's part of a backup's cut, for the partitions that the broker leads.
+// leader performs a broker's part of a backup attempt, for the partitions that the broker leads.
 //
-// It serves one cut at a time, and a new cut replaces the previous one. From stepBegin on, the
-// periodic uploads are paused, because an archive that has passed the chosen offset could no longer
-// end there. The controller may die at any step, so the pause is only a lease, which each of the
-// controller's calls renews. The upload can take minutes. It therefore runs in the background, and
+// It serves one attempt at a time, and a new attempt replaces the previous one. From stepBegin on,
+// the periodic uploads are paused, because an archive that has passed the chosen offset could no
+// longer end there. The controller may fail at any step, so the pause is only a lease, which each
+// of the controller's calls renews. The upload can take minutes, so it runs in the background, and
 // the controller polls for its result.
 type leader struct {
 	o      *Options
@@ -72,9 +72,9 @@ type leaderAttempt struct {
 	id     uint64
 	resume func()
 	called chan struct{} // signals a call from the controller, which renews the lease
-	// upload is closed when the upload is to begin, and abandoned when the cut is given up. done is
-	// closed when the periodic uploads have resumed. By then reports is set, unless the cut was
-	// given up.
+	// upload is closed when the upload is to begin, and abandoned is closed when the attempt is
+	// abandoned. done is closed when the periodic uploads have resumed. By then reports is set,
+	// unless the attempt was abandoned.
 	upload, abandoned, done chan struct{}
 	startUpload, abandon    func()
 	chooseSchemaOffsets     sync.Once
@@ -138,8 +138,8 @@ func (l *leader) runAttempt(ctx context.Context, c *leaderAttempt) {
 	}
 }
 
-// serveStep carries out one step of a backup for the controller. It does not wait for a long
-// upload, but answers that the upload is not finished.
+// serveStep executes one step of a backup for the controller. It does not wait for a long upload,
+// but responds that the upload is not finished.
 func (l *leader) serveStep(ctx context.Context, q *wire.PbCutStep) *wire.PbCutAnswer {
 	a := &wire.PbCutAnswer{}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -251,8 +251,8 @@ func offsetStepOf(p *replica.Partition) int32 {
 	return stepOthers
 }
 
-// chooseOffsets chooses the backup's offset in each partition that belongs to step. An idle log is
-// loaded only if the metadata keeps a transaction's outcome for its partition, because the
+// chooseOffsets chooses the backup's end offset in each partition that belongs to step. An idle log
+// is loaded only if the metadata holds a transaction's outcome for its partition, because the
 // transaction's marker must then be checked.
 func (c *leaderAttempt) chooseOffsets(image func() *metadata.Image, step int32) {
 	outcomes := map[metadata.PartitionID][]txn.ProducerView{}
@@ -294,8 +294,8 @@ func (p *attemptPartition) chooseOffset(image func() *metadata.Image, outcomes [
 	return err
 }
 
-// uploadToEndOffsets uploads the partitions up to their chosen offsets. It returns a report for each
-// partition, or nil if the attempt at a backup was given up.
+// uploadToEndOffsets uploads the partitions up to their chosen offsets. It returns a report for
+// each partition, or nil if the attempt was abandoned.
 func (l *leader) uploadToEndOffsets(ctx context.Context, c *leaderAttempt) []*wire.PbCutReport {
 	c.mu.Lock()
 	parts := c.parts

@@ -16,13 +16,13 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// This file carries the audit's messages between brokers: any broker reports lost objects to the
-// controller, and the controller asks replicas to upload them again. They travel as further steps
-// of wire.BackupStep.
+// This file implements the inter-broker messages of the integrity check: any broker reports lost
+// objects to the controller, and the controller asks replicas to upload them again. The messages
+// are sent as additional steps of wire.BackupStep.
 const (
 	stepReportLost = 7 // to the controller: these objects seem to be lost
-	stepRepair     = 8 // uploads pieces under their own names; repeated until that is done
-	stepReplace    = 9 // uploads new pieces in their place; likewise
+	stepRepair     = 8 // uploads data objects under their original names; repeated until done
+	stepReplace    = 9 // uploads new data objects in their place; repeated until done
 )
 
 const (
@@ -37,19 +37,20 @@ const (
 
 var errNoController = errors.New("there is no controller")
 
-// reporter tells the controller of the lost objects that this broker's readers and uploads meet.
+// reporter notifies the controller of the lost objects that this broker's readers and uploads
+// encounter.
 type reporter struct {
 	wake chan struct{}
 	mu   struct {
 		sync.Mutex
 		waiting []archive.Key
-		seen    map[archive.Key]bool // the objects that were reported since the time since
+		seen    map[archive.Key]bool // the objects reported in the period that began at since
 		since   time.Time
 	}
 }
 
-// ReportLost reports an object of the cluster's archive that seems to be missing or damaged. The zero
-// key stands for the owner object. Suspect does not block.
+// ReportLost reports an object of the cluster's archive that seems to be missing or corrupt. The
+// zero key means the owner object. ReportLost does not block.
 func (s *Service) ReportLost(k archive.Key) {
 	r := &s.reporter
 	r.mu.Lock()
@@ -63,7 +64,7 @@ func (s *Service) ReportLost(k archive.Key) {
 	}
 }
 
-// runReports sends the reports of ReportLost until ctx ends.
+// runReports sends the reports that ReportLost has queued, until ctx ends.
 func (s *Service) runReports(ctx context.Context) {
 	for r := &s.reporter; ; {
 		select {
@@ -80,7 +81,7 @@ func (s *Service) runReports(ctx context.Context) {
 		}
 		r.mu.waiting = nil
 		r.mu.Unlock()
-		_ = s.report(ctx, q) // whoever has met the loss meets it again, and so does the next listing
+		_ = s.report(ctx, q) // the next read or listing finds the loss again
 	}
 }
 
@@ -93,7 +94,7 @@ func (s *Service) report(ctx context.Context, q *wire.PbCutStep) error {
 	return err
 }
 
-// serveStep answers a step that another broker, or this one, has sent.
+// serveStep handles a step that another broker, or this one, has sent.
 func (s *Service) serveStep(ctx context.Context, q *wire.PbCutStep) *wire.PbCutAnswer {
 	switch q.GetStep() {
 	case stepReportLost:
@@ -136,7 +137,7 @@ func dataObjectKeys(id metadata.PartitionID, names []metadata.ObjectName) (keys 
 	return keys
 }
 
-// requestRepair has a broker upload lost pieces again, and waits until it has.
+// requestRepair asks a broker to upload lost data objects again, and waits until it has finished.
 func (t *term) requestRepair(ctx context.Context, to metadata.BrokerID, m archive.RepairRequest,
 ) (repaired []metadata.ObjectName, _ error) {
 	for dataObjects := range slices.Chunk(m.DataObjects, objectsPerRepairRequest) {
@@ -158,8 +159,8 @@ func (t *term) requestRepair(ctx context.Context, to metadata.BrokerID, m archiv
 	return repaired, nil
 }
 
-// repairer runs a broker's uploads of lost pieces. They can take long, so they run in the background,
-// and the controller polls for their results.
+// repairer runs a broker's uploads of lost data objects. They can take a long time, so they run in
+// the background, and the controller polls for their results.
 type repairer struct {
 	o     *Options
 	tasks *tasks.Group

@@ -1,28 +1,34 @@
-// Package backup makes the backups of a cluster. The controller takes ownership of the object
-// store, makes backups on a schedule or on request, and collects the store's garbage. For each
-// backup, every broker chooses an end offset in the partitions that it leads, and uploads up to it.
-// Package archive defines the terms, such as cut and point.
+// Package backup creates the backups of a cluster. The controller takes ownership of the object
+// store, creates backups on a schedule or on request, and runs garbage collection and the integrity
+// check. For each backup, every broker chooses an end offset in the partitions that it leads, and
+// uploads up to it. Package archive defines the terms and the formats.
 //
-// A controller keeps nothing that its successor needs: the backups are in the store, and the
+// A controller has no state that its successor needs: the backups are in the store, and the
 // ownership is in the metadata.
 //
-// During a cut the controller holds back the ends of transactions, and cuts the internal topics
-// first. So each transaction is undecided or wholly below the cut, and no committed offset is ahead
-// of its records. The schema registry's topic is cut last, so that the backup has the schema of
-// each record.
+// # Consistency
 //
-// Brokers upload and delete only while the claim is held and the owner object names this cluster
-// and generation. Each broker compares that object with its image, which finds a second cluster and
-// a directory that is not shared. The claim changes as follows:
+// While the end offsets are chosen, the controller blocks transactions from ending, and the
+// internal topics come first. So each transaction is either undecided or entirely within the
+// backup, and no committed offset is ahead of its records. The schema registry's topic comes last,
+// so that the backup has the schema of each record.
 //
-//   - A cluster without a claim holds it at once if the prefix is empty.
-//   - A take-over or `kctl store claim` makes it pending, and raises the generation. A cluster
+// # Ownership of the store
+//
+// Brokers upload and delete only while the cluster's claim is held and the owner object contains
+// this cluster and generation. Each broker compares that object with its metadata image, which
+// detects a second cluster, and a directory that is not shared. The claim changes as follows:
+//
+//   - A cluster without a claim acquires it immediately if the prefix is empty.
+//   - A takeover or `kctl store claim` makes it pending, and increments the generation. A cluster
 //     whose object store was taken over needs --other-loses-store for that.
-//   - A pending claim is held once the owner object is written and the pointers are adopted.
-//   - `kctl cluster recover` and a cancelled take-over release it.
+//   - A pending claim becomes held once the owner object is written and the archive pointers are
+//     adopted.
+//   - `kctl cluster recover` and a cancelled takeover release it.
 //
-// The owner overwrites one object every 10 s, and a take-over watches that object. An idle cluster
-// uploads nothing else, and the clocks of the two clusters need not agree.
+// The owner overwrites a heartbeat object every 10 s, and a takeover watches that object for
+// changes. This works for an idle cluster, which uploads nothing else, and the clocks of the two
+// clusters need not agree.
 package backup
 
 import (
@@ -72,7 +78,8 @@ type Options struct {
 	Deleted   *DeletedTopics
 	Store     objstore.Store
 	Encrypted bool // the store's objects are encrypted
-	// Wall dates and schedules backups. Now is the clock by which they expire, which may be far behind.
+	// Wall is the clock that dates and schedules backups. Now is the clock by which they expire,
+	// which may be far behind.
 	Wall, Now func() time.Time
 	Logger    *slog.Logger
 	Failures  *taskhealth.Tracker
@@ -178,8 +185,8 @@ func (s *Service) API() protocol.API {
 	})
 }
 
-// APIWithoutStore takes the place of API on a broker that has no object store. Without a handler,
-// that broker would close the connection, and the backup could not say why it is partial.
+// APIWithoutStore replaces API on a broker that has no object store. Without a handler, that broker
+// would close the connection, and the backup could not report why it is partial.
 func APIWithoutStore() protocol.API {
 	return wire.BackupStep.Route(func(c *protocol.Call, _ *wire.PbCutStep) {
 		wire.BackupStep.Reply(c, &wire.PbCutAnswer{Failure: "the broker has no object store (karst.store)"})
@@ -248,8 +255,9 @@ func (s *Service) Create(ctx context.Context, q kctlmsg.CreateBackupRequest) (a 
 		err := t.createBackup(ctx, q.Keep, repair.DepthFull, &j.created)
 		im := t.o.Quorum.Image()
 		if err != nil && ctx.Err() == nil && t.enabled(im) && !restoringCluster(im) {
-			// Show the failure in the status too, in case a script has ignored the error. While no
-			// backups are to be made, a refusal is no failure.
+			// Show the failure in the status too, in case a script has ignored the error. A
+			// rejected request is not a failure while backups are disabled or the cluster is being
+			// restored.
 			t.recordFailure([]kctlmsg.Note{{Text: err.Error()}})
 		}
 		return err
@@ -310,7 +318,7 @@ func (s *Service) Delete(ctx context.Context, q kctlmsg.DeleteBackupRequest) (kc
 	return p, err
 }
 
-// WriteInterim writes an interim point: a partial backup of whatever has been uploaded so far. The
+// WriteInterim writes an interim backup: a partial backup of whatever has been uploaded so far. The
 // leaders are not asked to upload anything for it.
 func (s *Service) WriteInterim(ctx context.Context) error {
 	t, err := s.controllerTerm()

@@ -5,7 +5,7 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// settings returns the tiering and backup settings that are in force on this broker.
+// settings returns the tiering and backup settings that are in effect on this broker.
 func (s *Service) settings(im *metadata.Image) config.Archive {
 	return config.ArchiveOf(s.o.Set.Layers(im, ""))
 }

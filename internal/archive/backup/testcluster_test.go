@@ -229,7 +229,7 @@ func (r *testCluster) backUp() (*archive.Backup, kctlmsg.CreatedBackup) {
 	return p, a
 }
 
-// backups returns the headers of the backups in the store, without interim points.
+// backups returns the headers of the backups in the store, except interim backups.
 func (r *testCluster) backups() (heads []archive.BackupHeader) {
 	r.t.Helper()
 	synctest.Wait()
@@ -303,7 +303,7 @@ func (b *broker) Pause() func() {
 	return func() { b.pauses.Add(-1) }
 }
 
-// UploadTo commits catalogs without pieces.
+// UploadTo commits catalogs without data objects.
 func (b *broker) UploadTo(_ context.Context, targets []archive.UploadTarget) []error {
 	time.Sleep(time.Duration(b.uploadTime.Load()))
 	errs := make([]error, len(targets))

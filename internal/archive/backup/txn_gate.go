@@ -11,19 +11,19 @@ import (
 // Proposer appends commands to the metadata log.
 type Proposer func(context.Context, []metadata.Command) []error
 
-// TxnGate stands between the transaction coordinator and the metadata log.
+// TxnGate sits between the transaction coordinator and the metadata log.
 //
-// While a backup chooses its offsets, the gate is closed and holds back the commands that decide or
+// While a backup chooses its offsets, the gate is closed and blocks the commands that decide or
 // complete a transaction. Otherwise a backup could have a transaction's commit marker in one
-// partition and lack its records in another. Producers and all other commands go on. The gate opens
-// when the context of HoldTxnEnds ends, and not by a call, so a backup that hangs cannot block
-// transactions. The zero Gate is open.
+// partition and be missing its records in another. Producers and all other commands are not
+// affected. The gate opens when the context of HoldTxnEnds ends, rather than by a call, so a backup
+// that hangs cannot block transactions. The zero value is an open gate.
 type TxnGate struct {
 	mu struct {
 		sync.Mutex
 		opened   chan struct{} // nil while the gate is open; closed when it opens
-		inFlight int           // proposals that have passed the gate and are not answered yet
-		drained  chan struct{} // closed when passing falls to 0; nil while no backup waits for that
+		inFlight int           // proposals that have passed the gate and have not returned yet
+		drained  chan struct{} // closed when inFlight drops to 0; nil while no backup waits for that
 	}
 }
 
@@ -52,8 +52,8 @@ func endsTxn(c metadata.Command) bool {
 	return false
 }
 
-// enter counts the caller as passing and returns nil if the gate is open. Otherwise it returns the
-// channel that is closed when the gate opens.
+// enter counts the caller as in flight and returns nil if the gate is open. Otherwise it returns
+// the channel that is closed when the gate opens.
 func (g *TxnGate) enter() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -73,7 +73,7 @@ func (g *TxnGate) leave() {
 }
 
 // HoldTxnEnds closes the gate until ctx ends, even if the caller is stuck by then. It returns once
-// all proposals that passed the gate earlier have been answered.
+// all proposals that passed the gate earlier have returned.
 func (g *TxnGate) HoldTxnEnds(ctx context.Context) error {
 	opened, drained := make(chan struct{}), make(chan struct{})
 	g.mu.Lock()

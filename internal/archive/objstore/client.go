@@ -22,14 +22,14 @@ type Options struct {
 	Timeout  time.Duration // how long a request may make no progress; 0: 20 s
 	Attempts int           // how often a request is tried if its error may be temporary; 0: 3
 	Metrics  *Metrics      // nil: none
-	Warn     func(string)  // is told of credentials that the backend passes over; may be nil
+	Warn     func(string)  // receives warnings about credentials that the backend skips; may be nil
 }
 
 // These are the limits on concurrent requests. Each kind of request has its own limit, so that
 // stuck uploads delay no reader.
 const readSlots, uploadSlots, listDeleteSlots = 64, 16, 4
 
-// backoff gives the pauses between the attempts of one request.
+// backoff computes the delays between the attempts of one request.
 var backoff = timeutil.Backoff{First: 150 * time.Millisecond, Factor: 4, Max: 2 * time.Second, Jitter: true}
 
 // Client implements Store on top of a Backend.
@@ -37,8 +37,8 @@ var backoff = timeutil.Backoff{First: 150 * time.Millisecond, Factor: 4, Max: 2 
 // It adds what every kind of store needs, so that a Backend only makes single requests: retries of
 // temporary errors, limits on concurrent requests, encryption and metrics. Its timeout applies to a
 // request that makes no progress, and not to the whole request, because no fixed deadline suits
-// both a small catalog and a large piece. Permanent errors, such as ErrNotFound, are returned at
-// once. A Client starts nothing in the background.
+// both a small catalog and a large data object. Permanent errors, such as ErrNotFound, are returned
+// immediately. A Client starts nothing in the background.
 type Client struct {
 	backend Backend
 	o       Options
@@ -188,7 +188,8 @@ func (c *Client) checkRequest(op Op, name string) error {
 }
 
 // do makes one request, and retries it after temporary errors, up to Options.Attempts tries in all.
-// If it may retry at all, it waits out throttling for Options.Timeout.
+// If retries are enabled, a throttled request is retried beyond that limit, until Options.Timeout
+// has passed.
 func (c *Client) do(ctx context.Context, op Op, name string, request func(*attempt) error) (err error) {
 	if err := c.checkRequest(op, name); err != nil {
 		return err
@@ -221,7 +222,7 @@ func (c *Client) try(ctx context.Context, op Op, request func(*attempt) error) e
 	began, a := time.Now(), beginAttempt(ctx, c.o.Timeout)
 	err := a.end(request(a))
 	if ctx.Err() != nil && err != nil {
-		return ctx.Err() // the caller gave up, which the metrics must not count as a store error
+		return ctx.Err() // cancelled by the caller, so not a store error for the metrics
 	}
 	c.o.Metrics.observe(op, time.Since(began), a.bytes, err)
 	return err

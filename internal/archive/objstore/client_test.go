@@ -147,7 +147,7 @@ func TestStuckUploadsDelayNoReaderAndEndWithTheirContext(t *testing.T) {
 	})
 }
 
-// bodyRetainer keeps a body beyond its request, as an HTTP transport may.
+// bodyRetainer keeps a body after its request has returned, as an HTTP transport may.
 type bodyRetainer struct {
 	objstore.Backend
 	kept *io.Reader

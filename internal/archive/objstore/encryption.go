@@ -19,16 +19,16 @@ import (
 	"strings"
 )
 
-// An encrypted ("sealed") object is a sequence of chunks. Each has 64 KiB of content, except the
-// last. A chunk carries all that is needed to decrypt it, so reading a range takes one request:
+// An encrypted object is a sequence of chunks. Each has 64 KiB of content, except the last. A chunk
+// carries everything that is needed to decrypt it, so reading a range takes one request:
 //
 //	| version 1 | last 1 | key id 4 | random 8 | AES-256-GCM of the content | tag 16 |
 //
 // The AES key is derived from the user's key and the object's name, so one object cannot be
 // substituted for another. The nonce consists of the random number and the chunk's position, so
 // chunks cannot be reordered. Each upload attempt draws a new random number, so no nonce repeats
-// even if one name were written with two contents. The first two bytes, with the flag for the last
-// chunk, are authenticated, so an object cannot be truncated unnoticed.
+// even if one name were written with two contents. The first two bytes, which include the flag for
+// the last chunk, are authenticated, so an object cannot be truncated unnoticed.
 //
 // An encrypted NAME.piece is stored as NAME.sealed.piece, so the size of the plain content can be
 // computed from a listing. A name without an extension, such as that of the owner object, is never
@@ -226,8 +226,7 @@ func errAltered(position int64) error {
 }
 
 // keyForChunk returns the key whose id a chunk carries. If the id is unknown but one of the keys
-// decrypts the chunk anyway, the error says that the object is damaged, and not that a key is
-// missing.
+// decrypts the chunk anyway, the error reports a corrupt object rather than a missing key.
 func (keys Keys) keyForChunk(name string, chunk []byte, position int64) (Key, error) {
 	id := [4]byte(chunk[2:])
 	if i := slices.IndexFunc(keys, func(k Key) bool { return k.id == id }); i >= 0 {

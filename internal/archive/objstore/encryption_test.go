@@ -82,7 +82,7 @@ func TestAnyModificationOfEncryptedObjectIsDetected(t *testing.T) {
 	}
 }
 
-// Stored objects outlive releases, so these bytes must always decrypt.
+// Later releases must be able to read stored objects, so these bytes must always decrypt.
 func TestObjectInFirstEncryptionFormatDecrypts(t *testing.T) {
 	raw, err := hex.DecodeString("0101e491d353e981ea2691bd8ae042e15211eeb050b5dfc7f2b0fa6fc52a5acd88653f")
 	must(t, err)

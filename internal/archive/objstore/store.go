@@ -1,7 +1,7 @@
-// Package objstore keeps named, immutable objects in a directory or a bucket.
+// Package objstore stores named, immutable objects in a directory or an S3 bucket.
 //
 // A Backend makes single requests to one kind of store. A Client turns a Backend into a Store, by
-// adding timeouts, retries, limits on concurrent requests, encryption and metrics. Package open
+// adding timeouts, retries, limits on concurrent requests, encryption and metrics. Package provider
 // builds both from a broker's settings.
 package objstore
 
@@ -35,9 +35,10 @@ type Store interface {
 	// a slash. The function may use the store, and an error from it ends the listing.
 	List(ctx context.Context, dir string, each func(Object) error) error
 	// ListAfter returns one page of the objects below dir whose names follow after, sorted by name.
-	// after may be any text. more says that further objects follow the page.
+	// after may be any text. more indicates that further objects follow the page.
 	ListAfter(ctx context.Context, dir, after string) (page []Object, more bool, err error)
-	// DeleteListed removes any number of objects that a listing gave. A missing one is no error.
+	// DeleteListed removes any number of objects that a listing returned. A missing object is not
+	// an error.
 	DeleteListed(ctx context.Context, listed ...Object) error
 	// Delete is DeleteListed for a few names. It reads from each object to learn how it is stored.
 	Delete(ctx context.Context, names ...string) error
@@ -69,13 +70,14 @@ type Object struct {
 var (
 	ErrNotFound = errors.New("no such object")
 	ErrDenied   = errors.New("access denied")
-	// ErrRejected is a request that the store does not accept as configured: there is no such bucket,
-	// the region is wrong, or the certificate is not trusted.
+	// ErrRejected means that the store does not accept requests with the current configuration:
+	// there is no such bucket, the region is wrong, or the certificate is not trusted.
 	ErrRejected = errors.New("request rejected")
 	ErrCorrupt  = errors.New("the object is corrupt")
 	ErrNoKey    = errors.New("the object is encrypted, and karst.store.key is not set")
 	ErrWrongKey = errors.New("the object is encrypted with a key that is not in karst.store.key")
-	// ErrColdStorage is an ErrDenied that is about one object, and not about the credentials.
+	// ErrColdStorage means that the object is in an archive storage class. It wraps ErrDenied, but
+	// concerns one object and not the credentials.
 	ErrColdStorage = fmt.Errorf("%w: the object is in an archive storage class and must be restored from it first", ErrDenied)
 )
 

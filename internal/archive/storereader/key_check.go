@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/internal/archive/objstore"
 )
 
-// KeyCheck keeps a broker from writing objects unless it can read what its cluster has written last.
-// With a wrong encryption key it would write what nobody can read once its key is corrected, and
-// without one what anybody can.
+// KeyCheck keeps a broker from writing objects unless it can read what its cluster has written
+// last. With a wrong encryption key, the broker would write objects that become unreadable once its
+// key is corrected. Without a key, it would write unencrypted objects.
 type KeyCheck struct {
 	verified atomic.Bool // keys do not change while a broker runs
 }
@@ -25,14 +25,14 @@ func (k *KeyCheck) Check(ctx context.Context, store objstore.Store, im *metadata
 	}
 	exists, err := ReadNewest(ctx, store, im)
 	k.verified.Store(exists && err == nil)
-	if err == nil || IsMissingOrCorrupt(err) { // a missing or damaged catalog must not halt the other partitions
+	if err == nil || IsMissingOrCorrupt(err) { // a missing or corrupt catalog must not halt the other partitions
 		return nil
 	}
 	return fmt.Errorf("cannot read the cluster's most recent write to the object store: %w", err)
 }
 
-// ReadNewest reads one byte of the point and of the catalog that the cluster has written last. That
-// shows whether this broker has the right encryption key. exists is false if there is neither.
+// ReadNewest reads one byte of the backup and of the catalog that the cluster has written last.
+// That shows whether this broker has the right encryption key. exists is false if there is neither.
 func ReadNewest(ctx context.Context, store objstore.Store, im *metadata.Image) (exists bool, err error) {
 	read := func(key string) error { return store.GetRange(ctx, key, 0, make([]byte, 1)) }
 	backup, err := newestBackupKey(ctx, store, metadata.StampOf(im).Generation)
@@ -51,7 +51,7 @@ func ReadNewest(ctx context.Context, store objstore.Store, im *metadata.Image) (
 	return exists, nil
 }
 
-// newestBackupKey returns the key of the last point of an ownership generation, or "".
+// newestBackupKey returns the key of the last backup of an ownership generation, or "".
 func newestBackupKey(ctx context.Context, store objstore.Store, generation uint32) (key string, err error) {
 	newest := metadata.Stamp{Generation: generation}
 	err = store.List(ctx, archive.BackupsPrefix, func(o objstore.Object) error {

@@ -11,18 +11,18 @@ import (
 	"github.com/karstlog/karst/internal/archive"
 )
 
-// CatalogVersion is a catalog that a listing has shown, or the error from reading it.
+// CatalogVersion is one of a partition's listed catalogs, or the error from reading it.
 type CatalogVersion struct {
 	Catalog *archive.Catalog
 	Pointer metadata.ArchivePointer
 	Err     error
 }
 
-// NewestFirst is the search for a partition's newest state where no pointer names it: in a claim,
-// a take-over, and the rebuilding of a catalog. It reads the catalogs whose sizes are given, as far
-// as the caller goes. Their stamps order them, and not their ends, which a mirror's recovery can
-// lower. Of several attempts at one upload, the unreadable ones come first, and then the one that
-// reaches furthest.
+// NewestFirst yields a partition's catalogs from the newest to the oldest. It is for finding the
+// newest state when no pointer references it: in a claim, a takeover, and the rebuild of a catalog.
+// It lazily reads the catalogs whose sizes are given. They are ordered by stamp and not by end
+// offset, which a mirror's recovery can lower. Among several attempts at one upload, the unreadable
+// catalogs come first, followed by the one with the highest end offset.
 func (p Partition) NewestFirst(ctx context.Context, sizes map[metadata.ObjectName]int64) iter.Seq[CatalogVersion] {
 	return func(yield func(CatalogVersion) bool) {
 		var attempts []CatalogVersion

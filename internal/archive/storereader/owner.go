@@ -46,18 +46,19 @@ func CheckOwner(ctx context.Context, store Store, im *metadata.Image) error {
 // ErrNotOwner means that the cluster must take ownership of its own object store again.
 var ErrNotOwner = archive.Rejectedf("this cluster does not currently own its object store")
 
-// ErrTakeOverCancelled is why a cluster does not use its store while TakeOverCancelled is true.
+// ErrTakeOverCancelled is the reason why a cluster does not use its store while TakeOverCancelled
+// is true.
 var ErrTakeOverCancelled = archive.Rejectedf("the take-over was cancelled, so this cluster does not own its object store; " +
 	"run kctl backup restore --take-over again, or configure an empty prefix on the brokers and claim it")
 
-// TakeOverCancelled reports whether the cluster has given its store up by cancelling a take-over.
+// TakeOverCancelled reports whether the cluster has released its store by cancelling a takeover.
 func TakeOverCancelled(im *metadata.Image) bool {
 	r := metadata.RestoreOf(im)
 	return r != nil && r.Phase == metadata.RestoreCancelled &&
 		metadata.ArchivesOf(im).Ownership() == metadata.StoreOwnership{State: metadata.OwnershipReleased, Generation: r.Generation}
 }
 
-// ForeignOwnerError returns the *archive.RejectedError which says that the store belongs to another cluster.
+// ForeignOwnerError returns the *archive.RejectedError for a store that belongs to another cluster.
 // im is this cluster's metadata.
 func ForeignOwnerError(owner archive.Owner, im *metadata.Image) error {
 	if metadata.ArchivesOf(im).Ownership().State != metadata.OwnershipNone && !TakeOverCancelled(im) {

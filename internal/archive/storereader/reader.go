@@ -1,5 +1,6 @@
-// Package storereader reads a store's owner, catalogs and pieces, rebuilds lost catalogs, and truncates
-// archives. It verifies every checksum, caches nothing, and waits for each request. Damage is an
+// Package storereader reads the owner object, catalogs and data objects from an object store. It
+// also rebuilds lost catalogs (RebuildCatalog) and truncates archives (Truncate). It verifies every
+// checksum, caches nothing, and blocks on each request. Corruption is reported as an
 // *archive.CorruptionError.
 package storereader
 
@@ -20,7 +21,7 @@ type Store interface {
 	GetRange(ctx context.Context, name string, offset int64, p []byte) error
 }
 
-// Partition reads the catalogs and pieces of one partition from a store.
+// Partition reads the catalogs and data objects of one partition from a store.
 type Partition struct {
 	Store Store
 	ID    metadata.PartitionID
@@ -35,7 +36,7 @@ func (p Partition) Catalog(ctx context.Context, name metadata.ObjectName) (*arch
 	return archive.DecodeCatalog(p.ID, name, object)
 }
 
-// Index reads a piece's index.
+// Index reads a data object's index.
 func (p Partition) Index(ctx context.Context, obj archive.DataObject) (*archive.Index, error) {
 	index := make([]byte, obj.IndexBytes)
 	if err := p.Store.GetRange(ctx, archive.DataObjectKey(p.ID, obj.Name), obj.Bytes, index); err != nil {
@@ -44,7 +45,7 @@ func (p Partition) Index(ctx context.Context, obj archive.DataObject) (*archive.
 	return archive.DecodeIndex(p.ID, obj, index)
 }
 
-// Describe reads a piece's catalog entry from its index, given the size of its object; see
+// Describe reads a data object's catalog entry from its index, given the object's size; see
 // archive.DescribeDataObject.
 func (p Partition) Describe(ctx context.Context, name metadata.ObjectName, size int64) (archive.DataObject, error) {
 	key, tail := archive.DataObjectKey(p.ID, name), make([]byte, min(size, tailBytes))
@@ -70,8 +71,8 @@ func LeadingBlocks(blocks []archive.Block, maxBytes int64) ([]archive.Block, int
 	return blocks[:n], size
 }
 
-// Blocks reads consecutive blocks of a piece in one request, and verifies their checksums. It reads
-// into buffer if that is large enough.
+// Blocks reads consecutive blocks of a data object in one request, and verifies their checksums. It
+// reads into buffer if that is large enough.
 func (p Partition) Blocks(ctx context.Context, obj archive.DataObject, blocks []archive.Block, buffer []byte,
 ) ([]byte, error) {
 	key, from, last := archive.DataObjectKey(p.ID, obj.Name), blocks[0].Position, blocks[len(blocks)-1]
@@ -85,7 +86,7 @@ func (p Partition) Blocks(ctx context.Context, obj archive.DataObject, blocks []
 	return verifyBlocks(key, blocks, buffer[:size])
 }
 
-// Check reads and verifies all batches of a piece, one block at a time.
+// Check reads and verifies all batches of a data object, one block at a time.
 func (p Partition) Check(ctx context.Context, obj archive.DataObject) (err error) {
 	cursor := p.OpenDataObject(obj, obj.Start)
 	for cursor.RangeBytes = archive.BlockBytes; err == nil; {
@@ -97,7 +98,8 @@ func (p Partition) Check(ctx context.Context, obj archive.DataObject) (err error
 	return err
 }
 
-// ReadAll returns all batches of a piece. It reads the batches and their index in one request.
+// ReadAll returns all batches of a data object. It reads the batches and their index in one
+// request.
 func (p Partition) ReadAll(ctx context.Context, obj archive.DataObject) ([]byte, error) {
 	key, object := archive.DataObjectKey(p.ID, obj.Name), make([]byte, obj.ObjectBytes())
 	if err := p.Store.GetRange(ctx, key, 0, object); err != nil {
@@ -141,8 +143,8 @@ type Cursor struct {
 	RangeBytes int64
 
 	of          Partition
-	dataObjects []archive.DataObject // the pieces that are not completely read yet
-	blocks      []archive.Block      // the unread blocks of pieces[0]; empty until its index is read
+	dataObjects []archive.DataObject // the data objects that are not completely read yet
+	blocks      []archive.Block      // the unread blocks of dataObjects[0]; empty until its index is read
 	from        int64
 	buffer      []byte
 }
@@ -153,7 +155,7 @@ func (p Partition) Open(c *archive.Catalog, from int64) *Cursor {
 	return &Cursor{RangeBytes: 4 << 20, of: p, dataObjects: c.DataObjects[c.Find(from):], from: from}
 }
 
-// OpenDataObject is Open for a single piece.
+// OpenDataObject is Open for a single data object.
 func (p Partition) OpenDataObject(obj archive.DataObject, from int64) *Cursor {
 	return p.Open(&archive.Catalog{DataObjects: []archive.DataObject{obj}}, from)
 }

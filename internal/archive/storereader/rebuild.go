@@ -13,31 +13,34 @@ import (
 	"github.com/karstlog/karst/internal/util/tasks"
 )
 
-// A lost catalog is rebuilt from what else the partition has in the store: earlier catalogs, and
-// the index at the end of each piece. Taking every piece would be wrong. The store also has the
-// uploads of deposed leaders, the parts of merged pieces, pieces from before a compacted log was
-// uploaded anew, and pieces of an earlier generation whose offsets a take-over has used again.
+// A lost catalog is rebuilt from the partition's other objects in the store: earlier catalogs, and
+// the index at the end of each data object. Taking every data object would be wrong. The store also
+// has the uploads of deposed leaders, the parts of merged objects, objects from before a compacted
+// log was uploaded again in full, and objects of an earlier generation whose offsets a takeover has
+// reused.
 //
-// Sizes and offsets do not tell an abandoned piece from the right one. So a piece of an earlier
-// generation counts only if a catalog of this generation lists it, or the catalog that this
-// generation has adopted (archive.Origin). If that one is lost too, it is rebuilt in the same way.
+// Sizes and offsets do not distinguish an abandoned data object from the right one. So an object of
+// an earlier generation counts only if it is listed by a catalog of this generation, or by the
+// catalog that this generation has adopted (archive.Origin). If the adopted catalog is lost too, it
+// is rebuilt in the same way.
 //
-// No piece of the catalog is newer than the catalog, and whatever replaces a piece is newer than
-// that piece. So pieces are taken from the newest to the oldest, unless they overlap one that is
-// taken. The pointer has the size of all pieces, the first one's size and age, and the largest
-// timestamp. A choice with these figures is the lost list. If no choice has them, pieces are lost
-// too. Then only those pieces count that cannot stand in for other records, and all offsets between
-// them are named as lost.
+// No data object of a catalog is newer than the catalog, and whatever replaces an object is newer
+// than that object. So objects are selected from the newest to the oldest, unless they overlap one
+// that is already selected. The archive pointer has the total size of the objects, the first one's
+// size and age, and the largest timestamp. A selection that matches these values is the lost list.
+// If no selection matches, data objects are lost too. Then only those objects count that cannot be
+// mistaken for other records at the same offsets, and all offsets between them are reported as
+// lost.
 //
-// Salvage writes nothing. A caller that stores an inexact result may list a piece that the lost
-// catalog did not. That is safe while the cluster's pointer names the result, because garbage
-// collection keeps the current catalog's pieces, and deletes nothing in a partition while a needed
-// catalog is lost.
+// RebuildCatalog writes nothing. A caller that stores an inexact result may list a data object that
+// the lost catalog did not. That is safe while the cluster's pointer references the result, because
+// garbage collection keeps the current catalog's data objects, and deletes nothing in a partition
+// while a needed catalog is lost.
 
 const (
 	// maxBases is how many of the earlier catalogs are read. The newest may not have been committed.
 	maxBases = 3
-	// tailBytes is how much of a piece's end is read to find its index. Most indexes fit.
+	// tailBytes is how much of a data object's end is read to find its index. Most indexes fit.
 	tailBytes = 4 << 10
 	parallel  = 16
 )
@@ -51,38 +54,41 @@ type Lister interface {
 // OriginLookup returns the origin of a generation.
 type OriginLookup func(ctx context.Context, generation uint32) (archive.Origin, error)
 
-// IsMissingOrCorrupt reports whether an error means that an object is missing or damaged. An object whose
-// encryption key is lacking is not gone.
+// IsMissingOrCorrupt reports whether an error means that an object is missing or corrupt. It is
+// false for an object whose encryption key is missing.
 func IsMissingOrCorrupt(err error) bool {
 	return errors.Is(err, objstore.ErrNotFound) || errors.Is(err, objstore.ErrCorrupt) ||
 		errors.As(err, new(*archive.CorruptionError))
 }
 
-// LostCatalog names a catalog that is missing or damaged.
+// LostCatalog identifies a catalog that is missing or corrupt.
 type LostCatalog struct {
 	ID      metadata.PartitionID
 	Pointer metadata.ArchivePointer
-	// Compacted says that the topic is compacted, so older pieces may have erased records.
+	// Compacted indicates that the topic is compacted, so older data objects may contain erased
+	// records.
 	Compacted bool
-	// DataObjectsOnly leaves the catalog's Epochs, Producers and Stable unset, and reads no batches.
-	// Without an earlier catalog, those fields take a read of every piece.
+	// DataObjectsOnly leaves the catalog's Epochs, Producers and StableOffset unset, and reads no
+	// batches. Without an earlier catalog, computing those fields requires reading every data
+	// object.
 	DataObjectsOnly bool
 }
 
-// RebuiltCatalog is a rebuilt catalog.
+// RebuiltCatalog is the result of RebuildCatalog.
 type RebuiltCatalog struct {
-	// Catalog has the pointer's Start, End and last leader epoch, and lists only pieces that exist.
-	// A transaction whose marker lies in a lost range counts as open.
+	// Catalog has the pointer's Start, End and last leader epoch, and lists only data objects that
+	// exist. A transaction whose marker lies in a lost range counts as open.
 	Catalog *archive.Catalog
-	// Lost has the offsets whose records are in no such piece, in order.
+	// Lost has the offsets whose records are in none of those data objects, in order.
 	Lost []archive.Range
-	// Holes covers the same offsets with catalog entries: those of the lost pieces where they are
-	// known, and stand-ins elsewhere.
+	// Holes covers the same offsets with catalog entries: those of the lost data objects where they
+	// are known, and placeholders elsewhere.
 	Holes []archive.DataObject
 }
 
-// RebuildCatalog rebuilds a lost catalog. An error means that the store could not be read: missing and
-// damaged objects are no error. Damage is noticed only in the indexes and batches that it reads.
+// RebuildCatalog rebuilds a lost catalog. An error means that the store could not be read: missing
+// and corrupt objects are not an error. Corruption is detected only in the indexes and batches that
+// it reads.
 func RebuildCatalog(ctx context.Context, store Lister, origins OriginLookup, q LostCatalog) (RebuiltCatalog, error) {
 	s := &rebuilder{LostCatalog: q, store: store, at: Partition{store, q.ID}, sizes: map[metadata.ObjectName]int64{}}
 	if err := s.readInventory(ctx, origins); err != nil {
@@ -116,8 +122,8 @@ func RebuildCatalog(ctx context.Context, store Lister, origins OriginLookup, q L
 	return r, nil
 }
 
-// placeholder returns the entry for offsets whose pieces are unknown. A transaction that is open before
-// them may have been aborted there, so its records must not be served as committed.
+// placeholder returns the entry for offsets whose data objects are unknown. A transaction that is
+// open before them may have been aborted there, so its records must not be served as committed.
 func (s *rebuilder) placeholder(start, end int64) archive.DataObject {
 	open, ok := s.undecided[start]
 	if !ok {
@@ -127,8 +133,8 @@ func (s *rebuilder) placeholder(start, end int64) archive.DataObject {
 	return archive.Placeholder(name, archive.Range{Start: start, End: end}, s.newestMillis(), open)
 }
 
-// newestMillis stands for times that are lost with the catalog. It makes retention delete nothing
-// early.
+// newestMillis is the substitute for times that were lost with the catalog. It ensures that
+// retention deletes nothing early.
 func (s *rebuilder) newestMillis() int64 { return max(s.Pointer.NewestMillis, s.Pointer.OldestMillis) }
 
 // rebuilder is the state of one call of RebuildCatalog.
@@ -136,15 +142,15 @@ type rebuilder struct {
 	LostCatalog
 	store Lister
 	at    Partition
-	sizes map[metadata.ObjectName]int64 // of the pieces that exist and are not newer than the catalog
+	sizes map[metadata.ObjectName]int64 // of the existing data objects that are not newer than the catalog
 	// bases are earlier catalogs that the catalog's own generation has written or adopted, newest
 	// first.
 	bases []*archive.Catalog
-	// candidates are the pieces that the lost catalog may have listed, newest first. Those that a
-	// base lists need not exist.
+	// candidates are the data objects that the lost catalog may have listed, newest first. Those
+	// that a base lists need not exist.
 	candidates []archive.DataObject
-	// undecided has, by the end of each piece that was replayed, the first offset of the oldest
-	// transaction that is open there, or -1.
+	// undecided maps the end offset of each replayed data object to the first offset of the oldest
+	// transaction that is open there, or to -1.
 	undecided map[int64]int64
 }
 
@@ -206,21 +212,23 @@ func (s *rebuilder) readAdoptedBase(ctx context.Context, origins OriginLookup) e
 		rebuilt, err = RebuildCatalog(ctx, s.store, origins, q)
 		base = rebuilt.Catalog
 	}
-	// After a claim, a log that has other records than the adopted archive is uploaded anew.
+	// After a claim, a log whose records differ from the adopted archive is uploaded again in full.
 	if err == nil && (!origin.MayBeFromClaim() || s.mayShareFirstObject(base, adopted)) {
 		s.bases = append(s.bases, base)
 	}
 	return err
 }
 
-// mayShareFirstObject reports whether the lost catalog's first piece may be one of c, whose pointer is p.
+// mayShareFirstObject reports whether the lost catalog's first data object may be one of those in
+// c, whose pointer is p.
 func (s *rebuilder) mayShareFirstObject(c *archive.Catalog, p metadata.ArchivePointer) bool {
 	i := c.Find(s.Pointer.Start)
 	return p.OldestBytes == s.Pointer.OldestBytes && p.OldestMillis == s.Pointer.OldestMillis ||
 		i < len(c.DataObjects) && s.mayBeFirst(c.DataObjects[i])
 }
 
-// findCandidates takes the pieces' entries from the bases, and reads the indexes of the others.
+// findCandidates takes the entries of data objects from the bases, and reads the indexes of the
+// other objects.
 func (s *rebuilder) findCandidates(ctx context.Context) error {
 	listed := map[metadata.ObjectName]bool{}
 	for _, base := range s.bases {
@@ -232,7 +240,7 @@ func (s *rebuilder) findCandidates(ctx context.Context) error {
 	}
 	var unlisted []metadata.ObjectName
 	for name := range s.sizes {
-		// A base lists all pieces that were adopted and are still needed.
+		// A base lists all data objects that were adopted and are still needed.
 		if !listed[name] && !s.isInherited(name) {
 			unlisted = append(unlisted, name)
 		}
@@ -249,8 +257,8 @@ func (s *rebuilder) findCandidates(ctx context.Context) error {
 	s.candidates = slices.DeleteFunc(append(s.candidates, found...), func(p archive.DataObject) bool {
 		return p.End <= s.Pointer.Start || p.End > s.Pointer.End
 	})
-	// Within one stamp, a retry reaches further than the attempt before it, and a merged piece begins
-	// before its last part.
+	// Within one stamp, a retry reaches further than the attempt before it, and a merged object
+	// begins before its last part.
 	slices.SortFunc(s.candidates, func(a, b archive.DataObject) int {
 		return cmp.Or(b.Name.Compare(a.Name.Stamp), cmp.Compare(b.End, a.End), cmp.Compare(a.Start, b.Start),
 			newestFirst(a.Name, b.Name))
@@ -258,21 +266,21 @@ func (s *rebuilder) findCandidates(ctx context.Context) error {
 	return nil
 }
 
-// describe reads a piece's catalog entry from its index.
+// describe reads a data object's catalog entry from its index.
 func (s *rebuilder) describe(ctx context.Context, name metadata.ObjectName) (archive.DataObject, error) {
 	p, err := s.at.Describe(ctx, name, s.sizes[name])
 	p.UploadedMillis = s.newestMillis()
 	return p, err
 }
 
-// choose returns the pieces of the rebuilt catalog, in order. exact says that they have the
-// pointer's figures.
+// choose returns the data objects of the rebuilt catalog, in order. exact indicates that they match
+// the pointer's sizes and timestamps.
 func (s *rebuilder) choose() (dataObjects []archive.DataObject, exact bool) {
 	newest := s.pick(func(archive.DataObject) bool { return true })
 	if s.matchesPointer(newest) {
 		return newest, true
 	}
-	// A failed upload may be newer than the pieces that it was to replace.
+	// A failed upload may be newer than the data objects that it was meant to replace.
 	for _, base := range s.bases {
 		if dataObjects = s.pick(s.continuing(base)); s.matchesPointer(dataObjects) {
 			return dataObjects, true
@@ -281,7 +289,8 @@ func (s *rebuilder) choose() (dataObjects []archive.DataObject, exact bool) {
 	if !s.Compacted && bytesOf(newest) <= s.Pointer.Bytes {
 		return newest, false
 	}
-	// The log may have been uploaded anew. That was not after the upload of the catalog's first piece.
+	// The log may have been uploaded again in full, but no later than the upload of the catalog's
+	// first data object.
 	since := s.Pointer.Catalog.Stamp
 	if i := slices.IndexFunc(s.candidates, s.mayBeFirst); i >= 0 {
 		since = s.candidates[i].Name.Stamp
@@ -289,18 +298,18 @@ func (s *rebuilder) choose() (dataObjects []archive.DataObject, exact bool) {
 	return s.pick(func(p archive.DataObject) bool { return p.Name.Compare(since) >= 0 }), false
 }
 
-// continuing returns a filter for the pieces of base, those beyond its end, and those that were
-// uploaded together with the lost catalog.
+// continuing returns a filter for the data objects of base, those beyond its end, and those that
+// were uploaded together with the lost catalog.
 func (s *rebuilder) continuing(base *archive.Catalog) func(archive.DataObject) bool {
 	return func(p archive.DataObject) bool {
 		return lists(base.DataObjects, p) || p.Start >= base.End || p.Name.Stamp == s.Pointer.Catalog.Stamp
 	}
 }
 
-// pick takes the allowed candidates from the newest to the oldest, until they have the pointer's
-// size. It leaves out those that overlap one that is taken.
+// pick selects the allowed candidates from the newest to the oldest, until their total size equals
+// the pointer's. It skips those that overlap a selected one.
 func (s *rebuilder) pick(allowed func(archive.DataObject) bool) []archive.DataObject {
-	var taken []archive.DataObject // in falling order, so that most insertions append
+	var taken []archive.DataObject // in descending order, so that most insertions append
 	var bytes int64
 	for _, p := range s.candidates {
 		if bytes == s.Pointer.Bytes {
@@ -321,8 +330,8 @@ func (s *rebuilder) matchesPointer(dataObjects []archive.DataObject) bool {
 		(len(dataObjects) == 0 || s.mayBeFirst(dataObjects[0]))
 }
 
-// mayBeFirst reports whether p has the size and age of the lost catalog's first piece. The age is
-// the time of the upload if the piece has no timestamp, or one that lay in the future.
+// mayBeFirst reports whether p has the size and age of the lost catalog's first data object. The
+// age is the upload time if the object has no timestamp, or one that was in the future.
 func (s *rebuilder) mayBeFirst(p archive.DataObject) bool {
 	uploadedWithIt := p.Name.Stamp == s.Pointer.Catalog.Stamp
 	return p.Bytes == s.Pointer.OldestBytes &&
@@ -336,7 +345,7 @@ func bytesOf(dataObjects []archive.DataObject) (bytes int64) {
 	return bytes
 }
 
-// lists reports whether p is one of the pieces, which are in order.
+// lists reports whether p is one of dataObjects, which are sorted.
 func lists(dataObjects []archive.DataObject, p archive.DataObject) bool {
 	i := (&archive.Catalog{DataObjects: dataObjects}).Find(p.Start)
 	return i < len(dataObjects) && dataObjects[i].Name == p.Name

@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// rebuildState gives c its leader epochs and producer state. It starts from an earlier catalog
-// that the pieces continue, if there is one, and replays the batches after that. A piece that turns
-// out to be damaged no longer counts as existing.
+// rebuildState computes the leader epochs and the producer state of c. It starts from an earlier
+// catalog that the data objects continue, if there is one, and replays the batches after that. A
+// data object that turns out to be corrupt is treated as missing.
 func (s *rebuilder) rebuildState(ctx context.Context, c *archive.Catalog, dataObjects []archive.DataObject) error {
 	all := &archive.Catalog{DataObjects: dataObjects}
 	r := replay{producers: producer.NewState(math.MaxInt), end: c.Start}
@@ -44,8 +44,8 @@ func (s *rebuilder) rebuildState(ctx context.Context, c *archive.Catalog, dataOb
 	return nil
 }
 
-// isPrefix reports whether c continues base: it has the first piece of base, and the last one
-// either as it is or in a merged piece.
+// isPrefix reports whether c continues base: it has the first data object of base, and the last one
+// either unchanged or as part of a merged object.
 func (s *rebuilder) isPrefix(base, c *archive.Catalog) bool {
 	own := base.DataObjects[base.Find(s.Pointer.Start):]
 	if len(own) == 0 || base.End > s.Pointer.End || !lists(c.DataObjects, own[0]) {

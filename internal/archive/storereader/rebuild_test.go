@@ -75,13 +75,13 @@ func (h *history) dataObjectOf(aborted []files.AbortedTxn, batches ...batch.Batc
 	return p
 }
 
-// uploadObject begins the next upload, and stores a piece with records at these offsets.
+// uploadObject begins the next upload, and stores a data object with records at these offsets.
 func (h *history) uploadObject(offsets ...int64) archive.DataObject {
 	h.now.Index++
 	return h.addObject(offsets...)
 }
 
-// addObject stores another piece in the same upload.
+// addObject stores another data object in the same upload.
 func (h *history) addObject(offsets ...int64) archive.DataObject {
 	var batches []batch.Batch
 	for _, o := range offsets {

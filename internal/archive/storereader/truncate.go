@@ -53,7 +53,8 @@ func Truncate(ctx context.Context, store objstore.Store, im *metadata.Image, id 
 	return pointer, store.Put(ctx, archive.CatalogKey(id, name), objstore.Bytes(object))
 }
 
-// putPrefix stores the batches of a piece below the offset end as a new piece, if there are any.
+// putPrefix stores the batches of a data object that lie below the offset end as a new data object,
+// if there are any.
 func (p Partition) putPrefix(ctx context.Context, store objstore.Store, obj archive.DataObject, end int64,
 	name metadata.ObjectName,
 ) ([]archive.DataObject, error) {
@@ -75,7 +76,8 @@ func (p Partition) putPrefix(ctx context.Context, store objstore.Store, obj arch
 	return []archive.DataObject{head}, store.Put(ctx, archive.DataObjectKey(p.ID, name), body)
 }
 
-// cursorReader reads a cursor's batches as a stream, so that a piece need not fit into memory.
+// cursorReader reads a cursor's batches as a stream, so that a data object need not fit into
+// memory.
 type cursorReader struct {
 	ctx    context.Context // of the one upload for which the reader is made
 	cursor *Cursor
@@ -91,9 +93,9 @@ func (r *cursorReader) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// producersAt returns the producer state at an offset within a catalog. An archive may hold years,
-// so the replay reaches back only as far as the transactions that are open at that offset. The
-// producers that have been idle since then are forgotten, as if they had expired.
+// producersAt returns the producer state at an offset within a catalog. An archive may hold years
+// of records, so the replay reaches back only as far as the transactions that are open at that
+// offset. The producers that have been idle since then are dropped, as if they had expired.
 func (p Partition) producersAt(ctx context.Context, c *archive.Catalog, offset int64) (*producer.State, error) {
 	// Such a transaction is still open at the catalog's end, or has its marker after the offset.
 	mayBeOpen := map[int64]bool{}

@@ -33,7 +33,8 @@ func (h *history) imageWith(p metadata.ArchivePointer) *metadata.Image {
 
 func TestTruncatedArchiveMatchesLogAtAnyOffset(t *testing.T) {
 	h := newHistory(t)
-	// Producer 7 aborts a transaction that spans three pieces, and producer 8 leaves one open.
+	// Producer 7 aborts a transaction that spans three data objects, and producer 8 leaves one
+	// open.
 	var log []batch.Batch
 	sequences := map[int64]int32{}
 	for i, id := range []int64{0, 7, 0, 0, 7, 0, 8, -7, 0, 0, 0, 0} {

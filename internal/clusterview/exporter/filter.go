@@ -9,18 +9,18 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// Hidden says which topics and groups a scraper must not see.
+// Hidden selects the topics and groups that a scraper must not see.
 type Hidden struct{ Topic, Group func(name string) bool }
 
 type hiddenKey struct{}
 
-// WithHidden returns a request that the Handler answers without the series of hidden topics and
-// groups.
+// WithHidden returns a request for which the Handler omits the series of hidden topics and groups.
 func WithHidden(r *http.Request, h Hidden) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), hiddenKey{}, h))
 }
 
-// ClearHidden undoes WithHidden, for a scraper that would get all series without its login.
+// ClearHidden undoes WithHidden. It is for a scraper that would get all series anyway if it did not
+// authenticate.
 func ClearHidden(r *http.Request) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), hiddenKey{}, nil))
 }

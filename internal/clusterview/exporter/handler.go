@@ -1,5 +1,6 @@
-// Package exporter serves /metrics, with the names that existing dashboards query next to the native ones. It leaves out a
-// series whose value is unknown or has no counterpart in Karst.
+// Package exporter serves /metrics. Besides Karst's native metrics, it can export the cluster view
+// under the names that existing dashboards query: those of kafka_exporter, KMinion and the JMX
+// exporter. It omits a series whose value is unknown or has no counterpart in Karst.
 package exporter
 
 import (
@@ -21,7 +22,7 @@ import (
 	"github.com/karstlog/karst/internal/util/preauth"
 )
 
-// scrapeBytes is the least memory that a scrape takes: the metrics and a compressor.
+// scrapeBytes is the minimum memory that a scrape needs, for the metrics and a compressor.
 const scrapeBytes = 2 << 20
 
 // viewWait is how long a scrape waits for a view of the cluster. It is below Prometheus's default
@@ -43,9 +44,9 @@ type Source struct {
 	Quorum      *quorum.Quorum
 }
 
-// Handler serves the native metrics and the sets that ?compat= names. Each topic and group is
-// exported by one broker. With ?scope=cluster it replaces an external exporter instead: all topics
-// and groups, and no native metrics.
+// Handler serves the native metrics, and the sets of compatible metrics that ?compat= selects. Each
+// topic and group is exported by exactly one broker. With ?scope=cluster, the Handler replaces an
+// external exporter instead: it serves all topics and groups, and no native metrics.
 type Handler struct {
 	Native prometheus.Gatherer
 	Sets   []string       // the default of ?compat=
@@ -122,7 +123,7 @@ type scrape struct {
 	*Source
 	view         *clusterview.View
 	clusterScope bool
-	detailed     bool // the scrape has series for single partitions
+	detailed     bool // the scrape includes per-partition series
 	cpu          *cpuMeter
 	all          []*dto.MetricFamily
 	byName       map[string]*dto.MetricFamily
@@ -134,7 +135,8 @@ type scrape struct {
 // owns.
 func (s *scrape) includesOwner(owner int32) bool { return s.clusterScope || owner == s.ID }
 
-// add takes labels as pairs of name and value. Prometheus treats an empty value as no label.
+// add adds a series to the scrape. labels are pairs of name and value. Prometheus treats an empty
+// value as no label.
 func (s *scrape) add(typ dto.MetricType, name string, value float64, labels ...string) {
 	f := s.byName[name]
 	if f == nil {
@@ -188,8 +190,8 @@ func oneIf(yes bool) count {
 	return 0
 }
 
-// topicSeries writes the gauges of a topic's partitions. In a large cluster it writes their sums without the partition
-// label, which keeps every panel that sums by topic.
+// topicSeries writes the gauges of a topic's partitions. In a large cluster it writes their sums
+// without the partition label, so that dashboard panels which sum by topic keep working.
 type topicSeries struct {
 	*scrape
 	topicLabel, topic, partitionLabel string

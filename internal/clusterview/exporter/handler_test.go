@@ -24,8 +24,9 @@ import (
 
 const unknown = clusterview.Unknown
 
-// sampleView has two brokers that did not report their logs. Broker 1 is the controller and
-// coordinates the group, which has an offset in one of two partitions. Broker 2 owns the topic.
+// sampleView returns a view of two brokers that did not report their logs. Broker 1 is the
+// controller and coordinates the group, which has an offset in one of two partitions. Broker 2 owns
+// the topic.
 func sampleView(t *testing.T) *clusterview.View {
 	im := metadata.Empty()
 	broker := func(id metadata.BrokerID, host string) metadata.Command {
@@ -104,7 +105,8 @@ func TestUnknownValuesHaveNoSeries(t *testing.T) {
 		"kminion_kafka_broker_log_dir_size_total_bytes":    "",
 		"kminion_exporter_up":                              "[1] 0",
 		"kminion_kafka_consumer_group_topic_partition_lag": "[g orders 0] 3",
-		// The exporter alone shows a partition without an offset, as -1, and adds that to its sum.
+		// Only the kafka_exporter set reports a partition without an offset, as -1, and includes
+		// that value in its sum.
 		"kafka_consumergroup_lag":                "[g orders 0] 3, [g orders 1] -1",
 		"kafka_consumergroup_current_offset_sum": "[g orders] 6",
 		"kafka_consumergroup_lag_sum":            "[g orders] 3",

@@ -28,8 +28,8 @@ func (s *scrape) addJMXMetrics() {
 	s.jmxProcess()
 }
 
-// addKafkaMeter writes a Kafka meter in three spellings: Strimzi's rules, Confluent's rules, and
-// Strimzi's metrics reporter.
+// addKafkaMeter adds a Kafka meter under three names: those of Strimzi's rules, Confluent's rules
+// and Strimzi's metrics reporter.
 func (s *scrape) addKafkaMeter(name string, value float64, labels ...string) {
 	s.counter(name+"_total", value, labels...)
 	s.gauge(name+"persec", value, labels...)

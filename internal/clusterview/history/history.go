@@ -1,5 +1,6 @@
-// Package history keeps a day of one-minute points in bounded memory. It stores changes only, so an idle series costs
-// almost nothing. Values have seven significant digits. The package is pure.
+// Package history stores a day of time series, with one data point per minute, in bounded memory.
+// It stores only changes, so an idle series costs almost nothing. Values have seven significant
+// digits. The package is pure: it does no I/O and reads no clock.
 package history
 
 import (
@@ -9,7 +10,7 @@ import (
 )
 
 const (
-	// Minutes is how many points a series keeps.
+	// Minutes is the number of data points that a series keeps.
 	Minutes = 24 * 60
 	// Unknown is the value of a minute that was not recorded.
 	Unknown = -1
@@ -18,7 +19,7 @@ const (
 	changeBytes = 8
 )
 
-// Key names a series.
+// Key identifies a series.
 type Key struct {
 	Kind int8
 	Name string
@@ -94,7 +95,7 @@ func (s *series) changesUpTo(minute int32) int {
 }
 
 func (s *series) add(minute int32, value float32) {
-	s.changes = s.changes[:s.changesUpTo(minute-1)] // the clock may have gone back
+	s.changes = s.changes[:s.changesUpTo(minute-1)] // the clock may have been set back
 	s.changes = slices.Delete(s.changes, 0, max(0, s.changesUpTo(minute-Minutes+1)-1))
 	if len(s.changes) > 0 && s.last < minute-1 {
 		s.changes = append(s.changes, change{s.last + 1, Unknown})

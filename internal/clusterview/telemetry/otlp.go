@@ -31,7 +31,7 @@ const (
 	fieldInt       = 6
 )
 
-// Metric combines the data points of one name.
+// Metric combines the data points that have the same name.
 type Metric struct {
 	Name   string  `json:"name"`
 	Value  float64 `json:"value"`

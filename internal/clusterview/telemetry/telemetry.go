@@ -1,5 +1,6 @@
-// Package telemetry receives the metrics that clients push (KIP-714), and keeps the last push of each client instance.
-// Clients are asked for cumulative sums, so the last push is complete and a client may change brokers.
+// Package telemetry receives the metrics that clients push (KIP-714), and keeps the last push of
+// each client instance. Clients are asked for cumulative sums, so the last push is complete and a
+// client may switch brokers.
 package telemetry
 
 import (
@@ -22,7 +23,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// Reasons for refusing a push.
+// The errors with which a push is rejected.
 var (
 	ErrInvalidInstance     = errors.New("the client instance id is missing, has been terminated or belongs to another user")
 	ErrSubscriptionChanged = errors.New("the telemetry subscription has changed")
@@ -49,7 +50,8 @@ type Client struct {
 	Addr                                       netip.AddrPort
 }
 
-// Push holds the metrics that a client instance pushed last.
+// Push holds the metrics that a client instance pushed last. Brokers exchange it in gob as part of
+// the cluster view, so its exported fields, and those of Client and Metric, must not be renamed.
 type Push struct {
 	Client
 	At      time.Time
@@ -61,7 +63,7 @@ type Push struct {
 	bytes        int
 }
 
-// Subscription says which metrics a client has to push, and how often.
+// Subscription specifies which metrics a client must push, and how often.
 type Subscription struct {
 	ID       int32
 	Metrics  []string // prefixes of names
@@ -100,7 +102,7 @@ func NewReceiver(maxBytes int32) *Receiver {
 	return r
 }
 
-// Configure replaces the subscriptions with those of an image.
+// Configure replaces the subscriptions with those of a metadata image.
 func (r *Receiver) Configure(im *metadata.Image) {
 	var rules []rule
 	for resource := range im.ConfigResources() {

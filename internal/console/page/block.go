@@ -7,7 +7,7 @@ import (
 	"github.com/aymanbagabas/go-udiff/lcs"
 )
 
-// block is one piece of a page's body. The pieces are shown in the order in which they were added.
+// block is one element of a page's body. Blocks are shown in the order in which they were added.
 type block struct {
 	Page  *Page
 	Table *Table

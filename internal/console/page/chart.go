@@ -11,8 +11,8 @@ import (
 type Chart struct {
 	Title, Line, Area string
 	Now, Peak         any
-	Scale             []any  // the labels of the vertical axis, from the top; none if no point is known
-	Times             []tick // those of the horizontal one
+	Scale             []any  // the y-axis labels, from the top; none if no point is known
+	Times             []tick // the x-axis labels
 	Values            string // the text of each point, with | between them
 	Marks             []placedMark
 }
@@ -45,7 +45,7 @@ func AddChart[U ~int64](p *Page, title string, start time.Time, points []int64, 
 		points[n-2] = int64(now)
 	}
 	marked := func(m EventMark) bool { return m.At.After(start) && !m.At.After(start.Add(time.Minute)) }
-	for len(points) > 2 && points[0] < 0 && !slices.ContainsFunc(p.Marks, marked) { // a young series fills the width
+	for len(points) > 2 && points[0] < 0 && !slices.ContainsFunc(p.Marks, marked) { // a short series is stretched to the full width
 		points, start = points[1:], start.Add(time.Minute)
 	}
 	points = downsample(points)

@@ -14,27 +14,30 @@ type Form struct {
 	Fields      []Field
 	// Fold is the heading of the fields that are Folded.
 	Fold string
-	// Losses make the form a question about them, which comes first on its page. They are shown as a
-	// list and are not capitalized, because a line may begin with a case-sensitive name.
+	// Losses turns the form into a confirmation of these consequences, which comes first on its
+	// page. They are shown as a list and are not capitalized, because a line may begin with a
+	// case-sensitive name.
 	Losses []string
-	// Primary makes this form's button the page's main button. If no form sets it, the first form
-	// without Danger gets that button.
+	// Primary makes this form's button the page's primary button. If no form sets it, the first
+	// form without Danger gets that button.
 	Primary bool
 	// Expanded shows the form expanded on the page, and not behind a button.
 	Expanded bool
-	// AtBottom shows it expanded below everything else that the user should read first.
+	// AtBottom shows the form expanded at the bottom of the page, below everything that the user
+	// should read first.
 	AtBottom bool
 	Danger   bool
 }
 
-// Field is an input. Type is an HTML input type or "textarea"; with Options it is a menu.
+// Field is an input. Type is an HTML input type or "textarea". A field with Options is a drop-down
+// list.
 type Field struct {
 	Name, Label, Value, Type string
-	Hint                     string // inside the field while it is empty
-	Help                     string // below it
+	Hint                     string // the placeholder of the empty field
+	Help                     string // shown below the field
 	Options                  []string
-	Suggestions              []string // offered while one types
-	Time                     bool     // it may hold a time, so the browser sends its zone
+	Suggestions              []string // offered while the user types
+	Time                     bool     // it may hold a time, so the browser sends its time zone
 	Folded                   bool     // hidden under the form's Fold, unless such a field has a value
 }
 
@@ -56,7 +59,7 @@ func (p *Page) NewRowForm(label string, f Form) *RowForm {
 	return &RowForm{label, form}
 }
 
-// boundForm is a form with the id, the target address and the token that the browser needs to
+// boundForm is a form with the id, the target URL and the CSRF token that the browser needs to
 // submit it.
 type boundForm struct {
 	Form
@@ -81,8 +84,8 @@ func (s boundForm) Filled() bool {
 	return slices.ContainsFunc(s.Fields, func(f Field) bool { return f.Value != "" })
 }
 
-// actions sorts a page's forms by where they appear: behind the main button, in the menu, or
-// open on the page.
+// actions groups a page's forms by where they appear: behind the primary button, in the menu, or
+// expanded on the page.
 type actions struct {
 	Main                        *boundForm
 	Questions, Menu, Open, Last []boundForm

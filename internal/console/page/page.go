@@ -1,4 +1,8 @@
-// Package page renders the console's pages as HTML, JSON and CSV. Callers supply values and
+// Package page renders the console's pages as HTML, JSON and CSV.
+//
+// A handler fills a Page with a headline, notes, tiles, charts, tables and forms, and Page.Write
+// renders it in the format that the URL selects. The types of a cell's value, such as Bytes, Link
+// and Badge, determine how the value is displayed, sorted and exported. Callers supply values and
 // templates, never markup, so html/template escapes all text.
 package page
 
@@ -16,9 +20,9 @@ type Page struct {
 	URL    *url.URL
 	Status int
 	Layout
-	SignOn              string // the address that starts single sign-on
+	SignOn              string // the URL that starts single sign-on
 	Section, Title, Tab string
-	Forms               []Form // the actions: one main button, and a menu for the others
+	Forms               []Form // the actions: one primary button, and a menu for the others
 	Tabs                []Link
 	Notes               []Note
 	Leading             *Headline
@@ -29,12 +33,14 @@ type Page struct {
 	Charts              []Chart
 	Query               *Form // changes what the page shows
 	Tables              []*Table
-	More                string // the address that continues the page
-	Command             string // does the same in a shell
-	// The page's forms send these back. Serial differs for each response. Subject identifies what the
-	// page is about, if another thing can take its name.
+	More                string // the URL of the next page of results
+	Command             string // the equivalent shell command
+	// The page's forms send these back in hidden fields. Serial differs for each response. Subject
+	// identifies the resource that the page shows, if that resource can be recreated under the same
+	// name.
 	Serial, Subject string
-	// Live makes the browser fetch the page every few seconds, and put in what has changed.
+	// Live makes the browser fetch the page every few seconds, and patch the parts that have
+	// changed.
 	Live bool
 	// Uses names further assets to load. Each name stands for NAME.css and NAME.js.
 	Uses []string
@@ -42,7 +48,7 @@ type Page struct {
 	blocks   []block
 	rowForms int
 	Examined string // a sentence on the age of the findings
-	Soon     bool   // a live page refreshes early, because it awaits something
+	Soon     bool   // a live page refreshes early, because a result is pending
 
 	incomplete bool
 }
@@ -53,7 +59,7 @@ type Layout struct {
 	Menu             []MenuGroup
 	User, Token      string
 	UserGroups       string
-	NoLogOut         bool // the browser would log in again by itself
+	NoLogOut         bool // the browser would authenticate again automatically
 	Measured         time.Time
 	MeasuredBy       int32
 }
@@ -88,15 +94,15 @@ type Tile struct {
 	Value any
 }
 
-// Headline is the sentence that a page begins with, and the lines below it.
+// Headline is the sentence at the top of a page, and the lines of detail below it.
 type Headline struct {
 	Tone    Tone
 	Text    string
 	Details []string
 }
 
-// Headline sets the page's first sentence. Exports have it among the notes. The browser shows a time
-// that is written as "15:04 UTC" in its own zone.
+// Headline sets the sentence at the top of the page. Exports include it in the notes. The browser
+// converts a time that is written as "15:04 UTC" to its own time zone.
 func (p *Page) Headline(tone Tone, text string, details ...string) {
 	p.Leading = &Headline{tone, text, details}
 }
@@ -118,7 +124,8 @@ func (p *Page) TitledTile(label, title string, value any) {
 	p.Tiles = append(p.Tiles, Tile{label, title, value})
 }
 
-// With returns the page's address with parameters replaced. An empty value removes one.
+// With returns the page's URL with parameters replaced, given as pairs of name and value. An empty
+// value removes the parameter.
 func (p *Page) With(pairs ...string) string {
 	q := p.Without()
 	for i := 0; i < len(pairs); i += 2 {
@@ -147,7 +154,7 @@ func (p *Page) Format() string {
 	return ""
 }
 
-// Write sends the page in the format that its address asks for.
+// Write sends the page in the format that its URL selects.
 func (p *Page) Write(w http.ResponseWriter) {
 	var body bytes.Buffer
 	var err error
@@ -157,7 +164,7 @@ func (p *Page) Write(w http.ResponseWriter) {
 		err = templates().Execute(&body, p)
 	case p.Format() == "csv" && p.Status == http.StatusOK && len(p.Tables) > 0:
 		name := p.Tables[0].ID
-		if p.incomplete || p.More != "" { // CSV has no place for the address that continues it
+		if p.incomplete || p.More != "" { // CSV has no place for the URL of the next page
 			name += "-incomplete"
 		}
 		w.Header().Set("Content-Disposition", `attachment; filename="karst-`+name+`.csv"`)

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// RowsPerPage is the number of rows that a table shows at once. Exports have all rows.
+// RowsPerPage is the number of rows on one page of a table. Exports have all rows.
 const RowsPerPage = 50
 
 // Table is a list that is searched, sorted and paged by the parameters ID.q, ID.sort and ID.page.
@@ -22,11 +22,11 @@ type Table struct {
 	Rows                              [][]any
 	First, Last, Total                int
 
-	Empty       string // what stands in place of rows if there are none
-	All         string // the address of the whole list, if the table is an excerpt
-	AboveCharts bool   // above the charts
-	Half        bool   // beside its neighbour, if there is room
-	ExportOnly  bool   // in exports only
+	Empty       string // shown if there are no rows
+	All         string // the URL of the whole list, if the table is an excerpt
+	AboveCharts bool
+	Half        bool // beside its neighbour, if there is room
+	ExportOnly  bool
 
 	export   bool
 	moreKeys []string // of the values that follow the last heading
@@ -94,8 +94,8 @@ func (p *Page) Table(title, columns string, rows [][]any) *Table {
 	return t
 }
 
-// kindOf returns the kind of a column's cells, which decides their alignment. It goes by the
-// first value that is neither unknown nor a coloured text.
+// kindOf returns the kind of a column's cells, which determines their alignment. It uses the first
+// value that is neither unknown nor a coloured text.
 func kindOf(rows [][]any, column int) string {
 	kind := "text"
 	for _, row := range rows[:min(len(rows), RowsPerPage)] {
@@ -129,8 +129,8 @@ func (t *Table) AddColumn(title string, value func(row []any) any) {
 	t.Heads = append(t.Heads, ColumnHeader{Title: title, Kind: kindOf(t.Rows, len(t.Heads))})
 }
 
-// SetExtraExportKeys names the values that each row has after its last column. Only exports contain them,
-// under exactly these keys.
+// SetExtraExportKeys names the values that each row has after its last column. Only exports contain
+// them, under exactly these keys.
 func (t *Table) SetExtraExportKeys(keys []string) { t.moreKeys = keys }
 
 // ExportText formats a cell's value as it appears in the JSON and CSV exports.

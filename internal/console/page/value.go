@@ -38,7 +38,7 @@ type Badge struct {
 	Text string
 }
 
-// Code is preformatted text. Export stands for it in JSON and CSV.
+// Code is preformatted text. Export replaces it in JSON and CSV.
 type Code struct {
 	Text   string
 	Export any
@@ -50,7 +50,7 @@ type Toned struct {
 	Value any
 }
 
-// Hinted is a value with a remark in small type, which exports lack.
+// Hinted is a value with a remark in small type, which exports omit.
 type Hinted struct {
 	Value any
 	Hint  string
@@ -68,15 +68,15 @@ type Bar struct {
 // sorting.
 type DisplayValue struct{ As, Export any }
 
-// Prose is a sentence. It is never cut short, and what stands between backquotes is shown as code.
-// A time such as "at 2026-01-31T14:30:00Z" is shown in the page's zone. Banners, the lead, and the
-// help and losses of a form are written in the same way.
+// Prose is a sentence. It is never truncated, and text between backquotes is shown as code. A time
+// such as "at 2026-01-31T14:30:00Z" is shown in the page's time zone. Banners, the headline, and
+// the help and losses of a form are formatted in the same way.
 type Prose string
 
 // List is several values in one cell.
 type List []any
 
-// Sparkline is a series that is drawn as a sparkline.
+// Sparkline is a series that is drawn as a small line chart inside a cell.
 type Sparkline []int64
 
 // maxText is how many bytes of a name a cell shows.
@@ -88,7 +88,7 @@ const noTimestamp = -1
 // cell is a value as the templates need it.
 type cell struct {
 	Kind, Text, Href, Hint string
-	At                     string // a time, for the browser to write in its zone
+	At                     string // a time, which the browser shows in its time zone
 	Bar                    string // the length of a bar, in percent
 	Tone, BarTone          Tone
 	Unknown                bool

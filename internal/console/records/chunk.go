@@ -11,10 +11,10 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// TxnState says why a read_committed consumer does not receive a record.
+// TxnState is the reason why a read_committed consumer does not receive a record.
 type TxnState string
 
-// The states. Most records have none.
+// The transaction states. The state of most records is empty.
 const (
 	Aborted TxnState = "aborted"
 	// Pending marks a transactional record at or after the last stable offset. Its own transaction,
@@ -22,7 +22,8 @@ const (
 	Pending TxnState = "pending"
 )
 
-// Record is a record that owns its bytes, so it outlives the response that it came from.
+// Record is a record that owns its bytes, so it stays valid after the buffer of its fetch response
+// is reused.
 type Record struct {
 	kgo.Record
 	State TxnState
@@ -60,7 +61,7 @@ func (t Reader) chunkOf(f *logread.FetchResult, r Range) (Chunk, error) {
 		Reader: t, Next: r.From, to: r.To, lastStable: f.LastStableOffset,
 		decoder: logread.NewDecoder(ops.TopicPartition{Topic: t.Name, Partition: f.Partition}, t.MaxBatchBytes),
 	}
-	failure := batch.ErrShort // if the response has no whole batch that moves the offset
+	failure := batch.ErrShort // returned if no complete batch advances the offset
 	for b, err := range logread.Batches(f) {
 		if err == nil {
 			err = c.addBatch(b)
@@ -70,7 +71,7 @@ func (t Reader) chunkOf(f *logread.FetchResult, r Range) (Chunk, error) {
 			break
 		}
 	}
-	if c.Next > r.From || len(f.RecordBatches) == 0 { // the next fetch meets an error again
+	if c.Next > r.From || len(f.RecordBatches) == 0 { // the next fetch will report any error
 		return c.Chunk, nil
 	}
 	return Chunk{Next: r.From}, failure
@@ -97,9 +98,9 @@ func (c *collector) addBatch(b logread.Batch) error {
 	return nil
 }
 
-// excludesAll reports whether the filter Topic.Excludes rules out every record of a batch, which is
-// faster than decoding the records. Once a batch cannot be excluded, the rest of the response is
-// not tested, because its keys may have a schema too.
+// excludesAll reports whether the filter Reader.Excludes rules out every record of a batch, which
+// is faster than decoding the records. Once a batch cannot be excluded, the rest of the response is
+// not tested, because its keys may be encoded with a schema too.
 func (c *collector) excludesAll(b logread.Batch) bool {
 	if c.Excludes == nil {
 		return false

@@ -18,7 +18,7 @@ import (
 func build(t *testing.T, o batch.BuilderOptions, n int, value []byte) batch.Batch {
 	w := batch.NewBuilder(o)
 	for i := range n {
-		_ = w.Append(batch.Record{Offset: int64(i), Value: value}) // Build repeats the error
+		_ = w.Append(batch.Record{Offset: int64(i), Value: value}) // Build returns the same error
 	}
 	b, err := w.Build()
 	if err != nil {
@@ -119,7 +119,7 @@ func TestKeyPrefilterMissesNoMatchingRecord(t *testing.T) {
 				if string(r.Key) == "wanted" || r.Headers != nil && string(r.Headers[0].Key) == "wanted" {
 					want++
 				}
-				_ = w.Append(r) // Build repeats the error
+				_ = w.Append(r) // Build returns the same error
 			}
 			b, err := w.Build()
 			if err != nil {

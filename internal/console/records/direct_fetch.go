@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/protocol/rawconn"
 )
 
-// DirectFetcher sends fetches over connections of its own, and reads all responses into one buffer. A
+// DirectFetcher sends fetches over its own connections, and reads all responses into one buffer. A
 // client library allocates each response, and in a long search that costs as much time as all other
-// work. A Direct is not safe for concurrent use.
+// work. A DirectFetcher is not safe for concurrent use.
 type DirectFetcher struct {
 	Dial     func(context.Context, metadata.BrokerID) (net.Conn, error)
 	ClientID string

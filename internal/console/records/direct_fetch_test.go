@@ -30,7 +30,7 @@ func TestDirectFetcherReusesItsConnectionAndCopiesRecords(t *testing.T) {
 	d := &DirectFetcher{Dial: func(context.Context, metadata.BrokerID) (net.Conn, error) {
 		dials++
 		near, far := net.Pipe()
-		go func() { // ends with the pipe; the third request gets no answer
+		go func() { // ends with the pipe; the third request gets no response
 			for i, size := 0, uint32(0); binary.Read(far, binary.BigEndian, &size) == nil; i++ {
 				_, _ = io.CopyN(io.Discard, far, int64(size))
 				if i < len(frames) {

@@ -17,8 +17,9 @@ const (
 	failoverBackoff = 100 * time.Millisecond
 )
 
-// Failover lets the requests of one page follow leader changes. They share one time limit, so many
-// unavailable partitions delay the page no more than one. It is not safe for concurrent use.
+// Failover retries the requests of one page during leader changes. The requests share one time
+// limit, so many unavailable partitions delay the page no longer than one does. It is not safe for
+// concurrent use.
 type Failover struct {
 	Lookup func() (*metadata.Topic, bool) // returns the topic's current metadata
 
@@ -57,7 +58,8 @@ func (f *Failover) current(t *metadata.Topic) *metadata.Topic {
 	return t
 }
 
-// mayBeLeaderChange is false for a partition without a leader, which has no replica to elect.
+// mayBeLeaderChange reports whether an error may be caused by a leader change, so that a retry can
+// succeed. It is false for a partition without a leader, which has no replica to elect.
 func mayBeLeaderChange(err error) bool {
 	if code, ok := errors.AsType[*kerr.Error](err); ok {
 		return code == kerr.NotLeaderForPartition || code == kerr.OffsetNotAvailable

@@ -1,4 +1,9 @@
-// Package records reads pages of a topic's records in either direction, within limits of time and bytes.
+// Package records reads pages of a topic's records in either direction, within limits of time and
+// bytes.
+//
+// A Reader fetches chunks of records from the partition leaders, and filters them. A Scan merges
+// the chunks of all partitions into one page by timestamp. A Cursor holds the offset ranges that
+// remain to be read, and has a text form for URLs.
 package records
 
 import (
@@ -15,7 +20,7 @@ import (
 	"github.com/karstlog/karst/internal/ops/logread"
 )
 
-// End is the timestamp for which Topic.Offsets returns the ends of the partitions.
+// End is the timestamp for which Reader.Offsets returns the end offsets of the partitions.
 const End = logread.End
 
 const (
@@ -37,11 +42,11 @@ type Reader struct {
 	ReadCommitted bool           // read_committed
 	// MaxBatchBytes bounds the memory of one decompressed batch; 0 and larger values mean 128 MiB.
 	MaxBatchBytes int
-	// Match chooses records by key, value and headers. It must not keep the record. If Match is
-	// nil, all records are chosen.
+	// Match selects records by key, value and headers. It must not retain the record. If Match is
+	// nil, all records are selected.
 	Match func(*kgo.Record) bool
-	// Excludes is an optional, quicker test by a record's key and its headers as they are stored.
-	// It may return true only for a record that Match would refuse.
+	// Excludes is an optional, faster prefilter on a record's key and its encoded headers. It may
+	// return true only for a record that Match would reject.
 	Excludes func(key, headers []byte) bool
 }
 

@@ -53,8 +53,8 @@ type Scan struct {
 	Limit    int // the most records on the page
 	Bytes    int // the scan stops when the records found take this much memory
 	Deadline time.Time
-	// DeadlineAfterMatch is the deadline that replaces Deadline as soon as one record is found. If it is zero,
-	// Deadline always applies.
+	// DeadlineAfterMatch replaces Deadline as soon as one record is found. If it is zero, Deadline
+	// always applies.
 	DeadlineAfterMatch time.Time
 }
 
@@ -148,7 +148,7 @@ func (s *Scan) loadNextRecords(ctx context.Context, p *partition) (err error) {
 			return err
 		}
 		found = append(found, more...)
-		found = found[max(0, len(found)-s.Limit-1):] // one extra tells keep where to resume
+		found = found[max(0, len(found)-s.Limit-1):] // keepFirstRecords needs one extra to resume from
 	}
 	slices.Reverse(found)
 	p.found, p.unread.To = found, from

@@ -1,5 +1,7 @@
-// Package recordview draws records for the console: one line each, which opens into a JSON tree.
-// All of it can be read without scripts, and its template escapes all text.
+// Package recordview renders records as HTML for the console. Each record is one line, which
+// expands into a JSON tree, text or a hex dump. Style.Record prepares a record for the template,
+// and List adds a page of them to a page.Page. Everything is readable without JavaScript, and the
+// template escapes all text.
 package recordview
 
 import (
@@ -45,7 +47,7 @@ const (
 	KeyProtoMessage = "key_proto_message"
 )
 
-// AddSearchForm adds the form that chooses records, filled in from the page's address. It suggests
+// AddSearchForm adds the form that selects records, filled in from the page's URL. It suggests
 // protoMessages for ProtoMessage.
 func AddSearchForm(p *page.Page, protoMessages []string) error {
 	q := p.URL.Query()
@@ -94,16 +96,16 @@ type List struct {
 	Choices []ColumnChoice
 	Summary string // what was read
 	Empty   string
-	Address string // always shows the same records
+	Address string // a URL that always shows the same records
 	JSON    string
 	CSV     string
 	Pager   Pager
-	Latest  string // the address that opens the list again, if records were written after it was opened
+	Latest  string // the URL that reloads the list, if newer records exist
 
 	Subjects []string // suggestions for ProtoSubject
 }
 
-// Pager has the addresses of the neighbouring pages or records. Each is empty if there is none.
+// Pager has the URLs of the neighbouring pages or records. Each is empty if there is none.
 type Pager struct{ Older, Newer string }
 
 // AddTo puts the links on a record's page.

@@ -16,9 +16,9 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// Style says how records are shown.
+// Style specifies how records are displayed.
 type Style struct {
-	Format    string         // "text" or "hex"; otherwise each key and value in the form that fits it
+	Format    string         // "text" or "hex"; otherwise detected for each key and value
 	Highlight *regexp.Regexp // may be nil
 	Columns   []recordops.Path
 	Whole     bool // the record has a page of its own
@@ -73,7 +73,7 @@ func (s Style) limits() displayLimits {
 	return displayLimits{8 << 10, 200}
 }
 
-// RecordURL is the page of a record.
+// RecordURL returns the URL of a record's page.
 func RecordURL(r *records.Record) string {
 	return fmt.Sprintf("/topic/record?name=%s&partition=%d&offset=%d", r.Topic, r.Partition, r.Offset)
 }

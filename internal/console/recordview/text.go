@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// textRun is a piece of text of one colour.
+// textRun is a span of text of one colour.
 type textRun struct {
 	Text, Class string
 	Marked      bool
@@ -19,8 +19,8 @@ type textRun struct {
 
 const (
 	lineBytes    = 240      // of a key or value in a record's line
-	contextBytes = 24       // before a match that would be out of sight
-	searchBytes  = 64 << 10 // in which a line looks for its match
+	contextBytes = 24       // shown before a match that is far from the start
+	searchBytes  = 64 << 10 // how far into a key or value a match is searched for
 	maxMarks     = 100
 )
 

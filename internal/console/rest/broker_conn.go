@@ -20,7 +20,7 @@ import (
 
 const (
 	retryBackoff = 50 * time.Millisecond
-	// brokerTimeout is how long a broker may take to answer, on top of the waiting time that the
+	// brokerTimeout is how long a broker may take to respond, in addition to the wait that the
 	// request itself allows.
 	brokerTimeout = 5 * time.Second
 )
@@ -29,7 +29,7 @@ type brokerConnKey struct {
 	principal string
 	host      netip.Addr
 	broker    metadata.BrokerID
-	groups    string // a user's next token may have others
+	groups    string // a user's next token may have other groups
 }
 
 // brokerConn is one user's connection to a broker. It has at most one request in flight. Versions
@@ -38,12 +38,12 @@ type brokerConn struct {
 	conn         rawconn.Conn
 	key          brokerConnKey
 	stopWatching func() bool // stops the request's context from closing the connection
-	size         int         // the size of the response, once await has read it
+	size         int         // the size of the response, set by awaitResponseSize
 }
 
 func (l *brokerConn) drop() { _ = l.conn.Close() } // nothing waits to be written
 
-// callBroker sends a request that the broker answers at once, and reads its response.
+// callBroker sends a request to which the broker responds immediately, and reads the response.
 func callBroker[R kmsg.Response](c *call, broker metadata.BrokerID, req kmsg.Request) (resp R, err error) {
 	l, err := c.request(c.ctx, broker, req, 0)
 	if err == nil {
@@ -76,7 +76,7 @@ func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Reque
 		}
 		l = &brokerConn{conn: rawconn.Conn{Conn: conn}, key: key}
 	}
-	if err := cmp.Or(ctx.Err(), c.checkRevoked()); err != nil { // after Dial, as package userconn asks
+	if err := cmp.Or(ctx.Err(), c.checkRevoked()); err != nil { // must follow Dial; see package userconn
 		l.drop()
 		return nil, unreachable{fmt.Errorf("the request was not sent to broker %d: %w", to, err)}
 	}
@@ -105,8 +105,8 @@ func frameFor(req kmsg.Request) []byte {
 	return make([]byte, 0, size)
 }
 
-// awaitResponseSize reads only the length of the response, so that the caller can claim memory for
-// the rest.
+// awaitResponseSize reads only the length of the response, so that the caller can reserve memory
+// for the rest.
 func (c *call) awaitResponseSize(l *brokerConn) (err error) {
 	l.size, err = l.conn.ReadSize()
 	return c.closeOnError(l, err)

@@ -31,11 +31,11 @@ type call struct {
 	query url.Values
 	began time.Time
 
-	routed     bool   // the API has its method and path
-	statusSent bool   // the status is sent
-	warning    string // the first of the request
+	routed     bool // a route matches the method and path
+	statusSent bool
+	warning    string // the request's first warning
 
-	deniedPermission errorstats.Permission // the permission that was denied, if any
+	deniedPermission errorstats.Permission // zero unless a permission was denied
 
 	// batchBytes bounds a batch with several records. It comes from the topic's settings in the
 	// metadata image batchImage.
@@ -46,9 +46,9 @@ type call struct {
 	confluent bool
 }
 
-// topic returns a topic on which the user has a permission. The partitions' leaders check the
-// permission again, but a refusal here comes before the body is read, and does not tell whether the
-// topic exists.
+// topic returns a topic on which the user has a permission. The partition leaders check the
+// permission again, but a denial here comes before the body is read, and does not reveal whether
+// the topic exists.
 func (c *call) topic(name string, op acl.Operation) (*metadata.Topic, error) {
 	if err := c.require(name, op); err != nil {
 		return nil, err
@@ -70,7 +70,8 @@ func (c *call) require(topic string, op acl.Operation) error {
 		c.user.Principal+" does not have the "+op.String()+" permission on topic "+topic)
 }
 
-// allows reports whether the user has a permission. It audits a refusal, and a read.
+// allows reports whether the user has a permission. It audits every denial, and every read that is
+// allowed.
 func (c *call) allows(op acl.Operation, t acl.ResourceType, name string) bool {
 	u := c.user
 	d := c.s.o.Decide(acl.Request{
@@ -113,8 +114,8 @@ func (c *call) retry(step func() error) error {
 	return ops.Retry{Retriable: retriable, Backoff: retryBackoff, Timeout: ops.FailoverTimeout}.Do(c.ctx, step)
 }
 
-// warn gives the answer a warning. It is a header, because streams and the REST Proxy's answers
-// have no place for one in their bodies.
+// warn adds a warning to the response. It is sent as a header, because streams and the REST Proxy's
+// responses have no place for one in their bodies.
 func (c *call) warn(format string, args ...any) {
 	if c.warning == "" {
 		c.warning = fmt.Sprintf(format, args...)

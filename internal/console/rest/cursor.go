@@ -16,13 +16,14 @@ import (
 )
 
 // cursor is a reader's position in a topic. Clients keep it for as long as they like, so its text
-// must stay readable. The text is base64url of a version byte, the topic's id, the fields only and
-// turn as varints, three varints for each partition (number, offset and epoch), and a CRC-32 of all
-// that. Without the CRC, a truncated cursor would send partitions back to their start.
+// format must stay parsable. The text is the base64url encoding of a version byte, the topic's id,
+// the fields onlyListed and rotation as varints, three varints for each partition (number, offset
+// and epoch), and a CRC-32 of all that. Without the CRC, a truncated cursor would reset partitions
+// to their start.
 type cursor struct {
 	topic uuid.UUID
-	// onlyListed says that the reader skips partitions for which the cursor has no position. Otherwise it
-	// reads them from their start.
+	// onlyListed makes the reader skip partitions for which the cursor has no position. Otherwise
+	// it reads them from their start.
 	onlyListed bool
 	rotation   int32 // counts pages, to choose the partition that goes first
 	positions  map[int32]readPosition

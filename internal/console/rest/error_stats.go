@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/protocol/errorstats"
 )
 
-// countError enters the error of a request into the broker's ledger of refusals. A batch that a
-// partition's leader has refused is among the topic's writers already.
+// countError records the error of a request in the broker's error statistics. If a partition leader
+// has rejected a batch, that leader has already counted the error for the topic's producers.
 func (c *call) countError(err error) {
 	if c.r.Context().Err() != nil && time.Since(c.began) < disconnectThreshold {
 		return
@@ -26,7 +26,7 @@ func (c *call) countError(err error) {
 	}
 	r.Class = errorstats.ClassOf(r.Request, r.Error)
 	switch {
-	case !c.routed && c.r.ContentLength == 0: // as from a port check
+	case !c.routed && c.r.ContentLength == 0: // probably a port probe
 		r.Class = errorstats.Expected
 	case e.text == errNoMemory.text: // karst.memory.limit, which one client's uploads can reach
 		r.Class = errorstats.ClientFault
@@ -46,5 +46,6 @@ func (c *call) caller() errorstats.Caller {
 	return who.Caller(clientID)
 }
 
-// disconnectThreshold is how long a client must have waited for its leaving to count as a failure.
+// disconnectThreshold is how long a client must have waited before its disconnecting counts as a
+// failure.
 const disconnectThreshold = 2 * time.Second

@@ -15,13 +15,13 @@ import (
 	"github.com/karstlog/karst/internal/ops/operr"
 )
 
-// apiError is an error as the client sees it.
+// apiError is an error with the HTTP status and the error codes that the client receives.
 type apiError struct {
 	status     int
-	kafka      *kerr.Error // nil: the usual one of the status
-	code       int         // the REST Proxy's error_code; 0: the usual one of the status
+	kafka      *kerr.Error // nil: the default for the status
+	code       int         // the REST Proxy's error_code; 0: the default for the status
 	text       string
-	retryAfter time.Duration // for Retry-After
+	retryAfter time.Duration
 }
 
 func (r *apiError) Error() string { return r.text }
@@ -44,14 +44,14 @@ var errStopping = &apiError{status: http.StatusServiceUnavailable, text: "the br
 // unreachable is the failure of a connection to a broker.
 type unreachable struct{ error }
 
-// retriable reports whether an error may end by itself, as during a change of leaders.
+// retriable reports whether an error may resolve without intervention, as during a leader change.
 func retriable(err error) bool {
 	_, lost := errors.AsType[unreachable](err)
 	k, coded := errors.AsType[*kerr.Error](err)
 	return lost || coded && k.Retriable && k != kerr.UnknownTopicOrPartition
 }
 
-// classify turns any error into a refusal with an HTTP status.
+// classify converts any error into an apiError with an HTTP status.
 func classify(err error) *apiError {
 	if r, ok := errors.AsType[*apiError](err); ok {
 		own := *r
@@ -160,7 +160,8 @@ type proxyError struct {
 func (r *apiError) v1() v1Error       { return v1Error{r.name(), r.text} }
 func (r *apiError) proxy() proxyError { return proxyError{r.proxyCode(), r.text} }
 
-// WriteError answers a request that does not reach Serve, in the form of its API.
+// WriteError responds to a request that is rejected before it reaches Serve, in the error format of
+// its API.
 func WriteError(w http.ResponseWriter, r *http.Request, status int, message string) {
 	fail(w, r, &apiError{status: status, text: message})
 }

@@ -28,14 +28,14 @@ const (
 	replanInterval = 500 * time.Millisecond
 )
 
-// fetcher serves one read or stream. It moves a cursor through a topic, and renders the records
-// into out.
+// fetcher serves one read or stream. It advances a cursor through a topic, and renders the records
+// into the field out.
 //
-// The cursor moves past a record only when the record is in out or is hidden from consumers, so a
-// client that continues from the cursor misses nothing. The fetcher never reads ahead. While it
-// waits, it keeps one fetch open at each leader and reads only the size of a response. It reserves
-// memory before it reads the rest, and it reads one response at a time. Idle and stalled readers
-// thus hold almost no memory for records.
+// The cursor advances past a record only when the record has been rendered or is hidden from
+// consumers, so a client that continues from the cursor misses nothing. The fetcher never reads
+// ahead. While it waits, it keeps one fetch open at each leader and reads only the size of a
+// response. It reserves memory before it reads the rest, and it reads one response at a time. Idle
+// and stalled readers thus hold almost no memory for records.
 type fetcher struct {
 	c         *call
 	topic     *metadata.Topic // as of the last plan
@@ -53,7 +53,7 @@ type fetcher struct {
 type polls struct {
 	byLeader map[metadata.BrokerID]*poll
 	ready    chan *poll
-	failed   map[metadata.BrokerID]bool // the next poll begins with a pause
+	failed   map[metadata.BrokerID]bool // the next poll begins with a backoff
 	complete bool                       // every partition of fetcher.topic is in a poll
 	running  sync.WaitGroup
 }
@@ -313,9 +313,9 @@ func (f *fetcher) consumePartition(got *logread.FetchResult) error {
 	}
 	switch err := partitionError(got.Partition, got.ErrorCode, nil); {
 	case errors.Is(err, kerr.OffsetOutOfRange) && at.epoch >= 0:
-		// The leader gives the same answer if it has merely deleted the records before the offset,
-		// and their epoch with them. The next fetch names no epoch, which tells the two cases
-		// apart.
+		// The leader returns the same error if it has merely deleted the records before the offset,
+		// and their epoch with them. The next fetch specifies no epoch, which distinguishes the two
+		// cases.
 		at.epoch = -1
 		delete(f.ends, got.Partition)
 		return nil

@@ -28,7 +28,8 @@ import (
 
 const recordsPath = "/v1/topics/t/records"
 
-// fixture is the API in a bubble of fake time, before a scripted broker with the one-partition topic t.
+// fixture runs the API in a synctest bubble, against a scripted broker that has the topic t with
+// one partition.
 type fixture struct {
 	t       *testing.T
 	service *Service
@@ -129,7 +130,7 @@ func (r *fixture) serveKafka(c net.Conn) {
 	}
 }
 
-// respond returns nil to close the connection.
+// respond returns the response to a request, or nil to close the connection.
 func (r *fixture) respond(req kmsg.Request) kmsg.Response {
 	resp := req.ResponseKind()
 	switch q := req.(type) {
@@ -157,7 +158,8 @@ func (r *fixture) respond(req kmsg.Request) kmsg.Response {
 	return resp
 }
 
-// serveEndlessLog makes the log an endless row of batches with one record of some size.
+// serveEndlessLog makes fetches return an endless sequence of batches, each with one record of the
+// given size.
 func (r *fixture) serveEndlessLog(size int) {
 	r.fetch = func(q kmsg.FetchRequestTopicPartition, p *kmsg.FetchResponseTopicPartition) {
 		b := batch.NewBuilder(batch.BuilderOptions{BaseOffset: q.FetchOffset})
@@ -186,14 +188,15 @@ func (r *fixture) response(c net.Conn) *http.Response {
 	return resp
 }
 
-// expect checks a call's status and words, and returns the body and how long it took.
+// expect checks a call's status and the text in its body, and returns the body and how long the
+// call took.
 func (r *fixture) expect(call, body string, status int, words string, headers ...string) (string, time.Duration) {
 	r.t.Helper()
-	defer synctest.Wait() // the handler ends after its answer, and the test may then change the script
+	defer synctest.Wait() // the handler ends after its response, and the test may then change the script
 	begun := time.Now()
 	c := r.begin(call, len(body), headers...)
 	defer c.Close()
-	go func() { _, _ = io.WriteString(c, body) }() // a refusal need not read it
+	go func() { _, _ = io.WriteString(c, body) }() // the body of a rejected request may stay unread
 	resp := r.response(c)
 	text, err := io.ReadAll(resp.Body)
 	r.must(err)

@@ -11,8 +11,8 @@ const (
 	idleTime = time.Minute
 )
 
-// idlePool keeps connections or producers between requests, because they are expensive to make. A
-// request takes a value out of the pool, so no two requests use it at once.
+// idlePool keeps connections or producers between requests, because they are expensive to create. A
+// request takes a value out of the pool, so no two requests use it concurrently.
 type idlePool[K comparable, V any] struct {
 	close func(V)
 

@@ -70,7 +70,7 @@ func (c *call) writableTopic() (*metadata.Topic, error) {
 }
 
 // writeBody reads the request's body, calls parse to add its records to a write, sends the records,
-// and calls answer to write the response.
+// and calls respond to write the response.
 func (c *call) writeBody(t *metadata.Topic, parse func(*write, []byte) error, respond func(*write) error) error {
 	return c.withBody(func(text []byte) error {
 		w, err := newWrite(c, t)
@@ -154,7 +154,8 @@ func (c *call) recordOfQuery() (*kgo.Record, error) {
 }
 
 // addLines parses lines of JSON into records, as kctl does. The key and partition from the URL's
-// query apply to lines that lack their own, and the query's headers are added to every record.
+// query apply to lines that do not have their own, and the query's headers are added to every
+// record.
 func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Record) error {
 	encoder.DefaultKey, encoder.MaxHeaderValues = given.Key != nil, maxHeaderValues
 	add := func(r *kgo.Record) error {
@@ -225,7 +226,8 @@ func (w *write) respondWithOffsets() error {
 	})
 }
 
-// beforeOffsets turns the JSON line of an error into the head of an answer that lists the records.
+// beforeOffsets turns the JSON line of an error into the beginning of a response that lists the
+// records.
 func beforeOffsets(line []byte) []byte {
 	return append(bytes.TrimSuffix(line, []byte("}\n")), `,"offsets":[`...)
 }

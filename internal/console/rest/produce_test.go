@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// captureProduced makes the broker check sequences, and answer a batch by its values. The function that it
-// returns checks the records since its last call, each as KEY=VALUE.
+// captureProduced makes the broker check sequences, and choose its response by a batch's values.
+// The function that it returns checks the records produced since its last call, each as KEY=VALUE.
 func (r *fixture) captureProduced() func(want ...string) {
 	var log []string
 	next := map[int16]int32{}

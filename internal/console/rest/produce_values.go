@@ -21,7 +21,8 @@ func (w *write) addValue(value []byte, encoder *recordops.Encoder, given *kgo.Re
 	return w.add(r)
 }
 
-// addPlainLines makes each line a value. Like kctl, it skips empty lines only under a schema.
+// addPlainLines makes each line a value. Like kctl, it skips empty lines only if the values are
+// encoded with a schema.
 func (w *write) addPlainLines(text []byte, encoder *recordops.Encoder, given *kgo.Record) error {
 	w.independent = true
 	number := 0

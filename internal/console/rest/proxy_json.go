@@ -18,8 +18,8 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// format says how a key or a value is represented in JSON. The names are those of the REST Proxy's
-// v3 API, in lower case.
+// format specifies how a key or a value is represented in JSON. The names are those of the REST
+// Proxy's v3 API, in lower case.
 type format string
 
 const (
@@ -64,7 +64,8 @@ func (f format) bytes(given jsonData) ([]byte, error) {
 	return decoded, nil
 }
 
-// normalizeJSONKey gives a key of the format JSON the bytes that the REST Proxy writes.
+// normalizeJSONKey re-encodes a key of the format JSON to the bytes that Confluent's REST Proxy
+// would write.
 func (c *call) normalizeJSONKey(f format, key []byte) ([]byte, error) {
 	if !c.confluent || f != formatJSON || key == nil {
 		return key, nil
@@ -85,7 +86,7 @@ func (c *call) normalizeJSONKey(f format, key []byte) ([]byte, error) {
 }
 
 const (
-	maxMembers = 100 // of an object that is no key and no value
+	maxMembers = 100 // of an object other than a key's or value's data
 	maxHeaders = 10_000
 	// maxHeaderValues counts JSON's values: the list, and each header with its name and its value.
 	maxHeaderValues = 1 + 3*maxHeaders
@@ -141,12 +142,12 @@ func checkHeaderFields(list []byte) error {
 	return nil
 }
 
-// readMembers reads the parser's next value, an object, into the targets of its members' names. A
-// target is a pointer, or a function that reads the member's value from the parser. The caller
-// checks the parser for syntax errors.
+// readMembers reads the parser's next value, an object, and stores each member in the target for
+// its name. A target is a pointer, or a function that reads the member's value from the parser. The
+// caller checks the parser for syntax errors.
 //
-// A name without a target is refused. A record whose value is misspelt, or not wrapped, would be
-// written as a tombstone.
+// A name without a target is rejected. Otherwise a record whose value field is misspelt, or whose
+// value is not wrapped, would be written as a tombstone.
 func (c *call) readMembers(p *textfile.Parser, target func(name string) any) error {
 	if p.Kind() != '{' {
 		return errors.New("the JSON value must be an object")

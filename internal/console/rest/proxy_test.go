@@ -20,7 +20,7 @@ const (
 	jsonV2 = "Content-Type: application/vnd.kafka.json.v2+json"
 )
 
-// A record of the REST Proxy with an unknown field is refused, and never written as a tombstone.
+// A record of the REST Proxy with an unknown field is rejected, and never written as a tombstone.
 func TestMisspeltValueFieldIsNotWrittenAsATombstone(t *testing.T) {
 	q := requestV2{c: &call{}, format: formatJSON, partition: -1}
 	p := textfile.NewParser([]byte(`{"key":"k","vaule":1} {"key":"k","value":{"vaule":1}}`))
@@ -35,7 +35,8 @@ func TestMisspeltValueFieldIsNotWrittenAsATombstone(t *testing.T) {
 
 func TestRecordsOfAStreamShareBatchesButNotTheirFailures(t *testing.T) {
 	withFixture(t, func(r *fixture) {
-		// post sends a record for each letter. The broker refuses x, and does not answer for y.
+		// post sends one record for each character. The broker rejects x, and does not respond to
+		// y.
 		post := func(letters string) (batches, codes string) {
 			r.produce = func(b batch.Batch) (int16, bool) {
 				reader, values := batch.NewReader(0), ""
@@ -74,7 +75,7 @@ func TestRecordsOfAStreamShareBatchesButNotTheirFailures(t *testing.T) {
 			{"abc", "abc ", "200 200 200 "},
 			{"ab?cd", "ab cd ", "200 200 400 200 200 "},
 			{"axb", "axb ax a x b ", "200 422 200 "},
-			{"ayb", "ayb ", "504 504 504 "}, // alone, a and b might be written twice
+			{"ayb", "ayb ", "504 504 504 "}, // sent separately, a and b might be written twice
 			{many + "b", many + " b ", strings.Repeat("200 ", maxRecordsPerWrite+1)},
 		} {
 			if batches, codes := post(c[0]); batches != c[1] || codes != c[2] {
@@ -90,7 +91,8 @@ func (r *fixture) postTexts(status int, words string, values ...string) {
 	r.expect(postV2, body, status, words, "Content-Type: application/vnd.kafka.text.v2+json")
 }
 
-// A refused record of the REST Proxy fails no other, and a passing error says so.
+// A rejected record of the REST Proxy fails no other record, and a temporary error is reported as
+// retriable.
 func TestV2FailsOnlyBadRecordsAndMarksRetriableErrors(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		wantLog, large := r.captureProduced(), strings.Repeat("x", 2<<20)

@@ -78,7 +78,7 @@ func (c *call) produceV2() error {
 	return err
 }
 
-// failureV2 gives the failure of a write the code by which clients decide whether to try again.
+// failureV2 sets the error code of a failed write, from which clients decide whether to retry.
 func failureV2(e *apiError) *apiError {
 	switch {
 	case e.temporary():

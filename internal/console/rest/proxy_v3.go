@@ -116,11 +116,11 @@ type streamV3 struct {
 	bodyReader *bufio.Reader // reads the body; it is empty between calls of next
 	ahead      []byte        // bytes that were read, but belong to later objects
 
-	anyWritten, anyTemporary bool // whether a record is written, and whether one has a passing error
+	anyWritten, anyTemporary bool // whether a record was written, or had a temporary error
 }
 
-// produceV3 answers each record while the request is still open. Records that have arrived together
-// are written together; it never waits for more.
+// produceV3 responds to each record while the request is still open. Records that have arrived
+// together are written together; it never waits for more.
 func (c *call) produceV3() (err error) {
 	s := streamV3{c: c, cluster: c.s.o.Image().ClusterID().String(), registry: c.registry()}
 	if asked := c.r.PathValue("cluster"); asked != s.cluster {
@@ -138,7 +138,7 @@ func (c *call) produceV3() (err error) {
 		size = int(min(contentLength, ioBufferBytes))
 	}
 	s.bodyReader = bufio.NewReaderSize(s.body, size)
-	_ = http.NewResponseController(c.w).EnableFullDuplex() // if it cannot, reads fail after the first line
+	_ = http.NewResponseController(c.w).EnableFullDuplex() // if this fails, reads fail after the first line
 	for {
 		s.awaitQuota()
 		object, fatalErr := s.next()
@@ -164,8 +164,8 @@ func (c *call) produceV3() (err error) {
 	}
 }
 
-// status is 200, as with the proxy, unless the request is over with its first answer, has written
-// nothing, and should be sent again.
+// status returns the stream's HTTP status. It is 200, as with the REST Proxy, unless the request
+// ends with its first response lines, has written nothing, and should be retried.
 func (s *streamV3) status(aborted bool) int {
 	if s.anyTemporary && !s.anyWritten && (aborted || s.exhausted()) {
 		return http.StatusServiceUnavailable
@@ -183,8 +183,8 @@ func (s *streamV3) failure(err error) []byte {
 
 func failureV3(err error) []byte { return jsonLine(classify(err).proxy()) }
 
-// next returns the next JSON object of the body. It makes a new decoder each time, because a
-// lasting one would keep a buffer as large as the largest object.
+// next returns the next JSON object of the body. It creates a new decoder each time, because a
+// long-lived one would keep a buffer as large as the largest object.
 func (s *streamV3) next() (object []byte, err error) {
 	ahead := bytes.NewReader(s.ahead)
 	decoder := textfile.NewDecoder(io.MultiReader(ahead, s.bodyReader))
@@ -289,8 +289,9 @@ func (s *streamV3) read(p *textfile.Parser) *recordV3 {
 	return r
 }
 
-// bufferedRecords yields the record of a JSON value from next, and then takes records from s.ahead. It
-// leaves an incomplete or malformed object to next.
+// bufferedRecords yields the record in first, a JSON value that the method next has returned, and
+// then the records that are already buffered in s.ahead. It leaves an incomplete or malformed
+// object to that method.
 func (s *streamV3) bufferedRecords(first []byte) iter.Seq[*recordV3] {
 	return func(yield func(*recordV3) bool) {
 		p := textfile.NewParser(first)

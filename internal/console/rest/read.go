@@ -40,7 +40,7 @@ func wantsEvents(r *http.Request) bool {
 	return r.Method == http.MethodGet && strings.Contains(r.Header.Get("Accept"), eventStream)
 }
 
-// read answers with a page of records, or with a stream of them.
+// read responds with a page of records, or with a stream of them.
 func (c *call) read() error {
 	t, err := c.topic(c.r.PathValue("topic"), acl.Read)
 	if err != nil {
@@ -166,7 +166,7 @@ func (f *fetcher) wantedPartitions() (wanted []int32, _ error) {
 // resolveStartOffsets finds the first offset to read, from the query parameter start, for each
 // wanted partition that is not in the cursor yet.
 func (f *fetcher) resolveStartOffsets(start string, wanted []int32) error {
-	if after, ok := strings.CutPrefix(start, " "); ok { // a query reads a plus as a blank
+	if after, ok := strings.CutPrefix(start, " "); ok { // query decoding turns a plus into a space
 		start = "+" + after
 	} else if ops.IsTime(start) && strings.Contains(start, "T") {
 		start = strings.ReplaceAll(start, " ", "+")
@@ -224,7 +224,8 @@ func (f *fetcher) offsetsAt(text string, logs []ops.PartitionLog, into map[ops.T
 }
 
 // page responds with one page of records. It first fetches the available records from one leader
-// after the other. Only if there are none does it wait for new records, at all leaders at once.
+// after the other. Only if there are none does it wait for new records, at all leaders
+// concurrently.
 func (f *fetcher) page(wait time.Duration) error {
 	begun, out := time.Now(), &f.out
 	if err := f.fetchAvailable(); err != nil {
@@ -255,9 +256,9 @@ func (f *fetcher) page(wait time.Duration) error {
 	return f.c.reply(http.StatusOK, out.page(f.at, f.hasUnreadRecords(), f.c.warningMember()))
 }
 
-// stream sends server-sent events until the client leaves or an error is not retriable. It reads no
-// response while it writes, so a slow client takes no more memory than one text, and misses no
-// record.
+// stream sends server-sent events until the client disconnects or an error is not retriable. It
+// reads no fetch response while it writes, so a slow client holds no more memory than one buffer of
+// events, and misses no record.
 func (f *fetcher) stream() error {
 	c := f.c
 	c.w.Header().Set("Content-Type", eventStream)
@@ -289,7 +290,7 @@ func (f *fetcher) stream() error {
 		f.at.rotation = rand.Int32() // a counter could keep step with the leaders, and starve a partition
 		failure := cmp.Or(f.awaitRecords(streamWait), c.require(f.topic.Name, acl.Read))
 		switch {
-		case c.ctx.Err() != nil: // the client comes back, here or elsewhere
+		case c.ctx.Err() != nil: // the client reconnects to this or another broker
 			return nil
 		case failure != nil:
 			c.countError(failure)

@@ -18,8 +18,8 @@ import (
 const (
 	maxBodyBytes   = 8 << 20
 	smallBodyBytes = slowclient.SmallBodyBytes
-	// bodyCost is how many copies of a body exist at once: the body, its batches, and a Produce
-	// request.
+	// bodyCost is how many copies of a body are in memory at the same time: the body, its batches,
+	// and a Produce request.
 	bodyCost      = 3
 	bodyTimeout   = 2 * time.Minute
 	ioBufferBytes = 32 << 10
@@ -114,7 +114,8 @@ func (b *body) decompress(p []byte) (n int, err error) {
 	return n, err
 }
 
-// rawBody is a body as it arrives. It has its own limit, because gzip can be endless and empty.
+// rawBody reads a body before decompression. It has its own size limit, because an endless gzip
+// stream can decompress to nothing.
 type rawBody struct{ *body }
 
 func (b rawBody) Read(p []byte) (int, error) {

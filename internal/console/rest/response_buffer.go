@@ -57,8 +57,8 @@ func (o *responseBuffer) maxBytes() int {
 }
 
 // reserve reserves the memory to read a fetch response of the given size. If the memory pool for
-// response texts is full, it first waits on that pool while holding no memory. Such waiting makes
-// clients that have stopped reading give up their buffered texts.
+// response texts is full, it first waits on that pool while holding no memory. A waiter on that
+// pool causes clients that have stopped reading to be evicted, which frees their buffered texts.
 func (o *responseBuffer) reserve(ctx context.Context, size int) (memory.Reservation, error) {
 	pools := o.memory.HTTP
 	for {
@@ -87,8 +87,8 @@ func (o *responseBuffer) updateReservation() {
 	old.Release()
 }
 
-// render adds the records of a fetched partition to the text, while there is room. It moves the
-// position at past those records, and past markers and aborted records.
+// render adds the records of a fetched partition to the text, while there is room. It advances the
+// position at past those records, and past transaction markers and aborted records.
 func (o *responseBuffer) render(ctx context.Context, topic string, got *logread.FetchResult, at *readPosition) error {
 	if size := len(got.RecordBatches); size > 0 { // growing by steps would make five times the garbage
 		o.text = slices.Grow(o.text, max(0, min(size+size/4, o.limit-len(o.text))))

@@ -1,15 +1,16 @@
 // Package rest serves records over HTTP: Karst's stateless /v1 API, and the produce calls of
 // Confluent's REST Proxy. docs/http.md describes both.
 //
-// Records travel as Kafka requests of the user, through package userconn, so ACLs, quotas, validation
-// and the audit log apply as on any listener. The requests use plain connections and not a
-// client library: its producer would put the records of different callers into one batch, so that
-// they fail together, and its consumer reads ahead into memory that no budget counts.
+// Records are produced and fetched with Kafka requests that are sent as the user, through package
+// userconn, so ACLs, quotas, validation and the audit log apply as on any listener. The requests
+// use plain connections and not a client library: its producer would put the records of different
+// callers into one batch, so that they fail together, and its consumer reads ahead into memory that
+// no budget counts.
 //
 // A cursor holds the topic's id, and each partition's offset and leader epoch. So any broker can
-// continue it, and notices records that were deleted, lost or replaced. A waiting read takes only
-// the length of a response and then claims memory for the rest, so a thousand idle or stalled
-// streams hold almost no records.
+// continue from it, and detects records that were deleted, lost or replaced. A waiting read first
+// reads only the length of a response and then reserves memory for the rest, so a thousand idle or
+// stalled streams hold almost no records.
 package rest
 
 import (
@@ -44,7 +45,7 @@ const (
 	MaxReaders = 1000
 
 	clientID = "karst-http"
-	// stopGrace lets the requests in flight finish at shutdown. Reads and streams end at once.
+	// stopGrace lets the requests in flight finish at shutdown. Reads and streams end immediately.
 	stopGrace = 500 * time.Millisecond
 )
 
@@ -63,7 +64,7 @@ type Options struct {
 	ErrorStats *errorstats.Counters // nil: none
 	Memory     *memory.Budget
 	Readers    int // at most MaxReaders
-	// Schemas answers a call of the schema registry, with the permissions of a user.
+	// Schemas serves a call to the schema registry, with the permissions of a user.
 	Schemas func(context.Context, User, kctlmsg.SchemaRequest) kctlmsg.SchemaResponse
 }
 
@@ -72,7 +73,7 @@ type User struct {
 	Principal string
 	Groups    []string
 	Host      netip.Addr
-	Revoked   func() error // why the login has been revoked, if it has; nil: security is off
+	Revoked   func() error // fails once the credentials are revoked; nil if security is off
 }
 
 // Service is the API of one broker. While it is unused, it has no timer and no connection.
@@ -92,7 +93,7 @@ type Service struct {
 
 	stopping context.Context
 	stop     context.CancelFunc
-	admitMu  sync.Mutex // orders new calls and stop
+	admitMu  sync.Mutex // serializes new calls with stop
 	calls    sync.WaitGroup
 }
 
@@ -121,10 +122,10 @@ func (s *Service) Run(ctx context.Context) error {
 // Readers is the number of reads and streams in progress.
 func (s *Service) Readers() int { return s.readers.InUse() }
 
-// route is one call of the API. In its path, a segment in braces matches any.
+// route is one endpoint of the API. In its path, a segment in braces is a wildcard.
 type route struct {
 	method, path string
-	params       string // that the query may have; the REST Proxy's calls ignore the query
+	params       string // the allowed query parameters; the REST Proxy's calls ignore the query
 	serve        func(*call) error
 }
 
@@ -159,7 +160,7 @@ var openAPI string
 // IsV1 reports whether a request is for the /v1 API, and not for the REST Proxy's paths.
 func IsV1(r *http.Request) bool { return strings.HasPrefix(r.URL.Path+"/", "/v1/") }
 
-// Serve answers a request that has logged in.
+// Serve responds to an authenticated request.
 func (s *Service) Serve(w http.ResponseWriter, r *http.Request, who User) {
 	if !s.beginRequest() {
 		fail(w, r, errStopping)
@@ -236,11 +237,12 @@ func match(r *http.Request, pattern string, segments []string) bool {
 	return true
 }
 
-// nonEmptyParams are the parameters whose default would select more, or check less, than a client
-// wants whose variable was not set. An empty cursor is how a loop begins.
+// nonEmptyParams are the parameters that must not be empty. An empty value usually comes from an
+// unset variable in a script, and the default would then select more, or check less, than the
+// client wants. An empty cursor is allowed, because that is how a read loop begins.
 var nonEmptyParams = []string{"key_schema", "value_schema", "partitions", "isolation", "group"}
 
-// parseQuery parses the query and refuses unknown parameters. Otherwise a mistyped value_schema
+// parseQuery parses the query and rejects unknown parameters. Otherwise a mistyped value_schema
 // would store plain JSON in place of encoded records.
 func (c *call) parseQuery(known string) (err error) {
 	if !IsV1(c.r) {

@@ -237,7 +237,7 @@ func TestOpenAPIHasEveryRouteAndParameter(t *testing.T) {
 	}
 }
 
-// A cursor that a release has given out must stay readable.
+// A cursor that any release has returned to a client must stay parsable.
 const releasedCursor = "AT0F5-JsOkQkrWMJehAPdlEAAgACAQICALPVtEw"
 
 func TestCursorFormatIsStableAndDetectsCorruption(t *testing.T) {

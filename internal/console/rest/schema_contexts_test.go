@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// readOnlyRegistry answers queries from a state that the test fills.
+// readOnlyRegistry serves queries from a state that the test fills.
 type readOnlyRegistry struct {
 	api.Backend
 	state *state.State

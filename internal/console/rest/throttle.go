@@ -11,8 +11,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A broker answers a request that exceeds a quota, and tells the client how long to pause. HTTP
-// clients do not pause by themselves, so their next requests get 429 during that time.
+// A broker serves a request that exceeds a quota, and returns a throttle time for which the client
+// should wait. HTTP clients do not honour throttle times, so their next requests get 429 during
+// that time.
 
 // anyRequest stands for all requests but Produce and Fetch. Only the quota of request time
 // throttles those, and that quota applies to every HTTP call.
@@ -26,7 +27,7 @@ type throttleKey struct {
 type throttles struct {
 	mu     sync.Mutex
 	until  map[throttleKey]time.Time
-	quotas metadata.SecurityTable[metadata.Quota] // the quotas that caused the pauses; a change ends all pauses
+	quotas metadata.SecurityTable[metadata.Quota] // the quotas that caused the throttles; a change clears them
 }
 
 func (s *Service) throttle(principal string, request kmsg.Key, delay time.Duration) {

@@ -119,8 +119,8 @@ func (c *call) logsOf(t *metadata.Topic, partitions []int32, committed bool) (lo
 	return logs, err
 }
 
-// listOffsets sends one ListOffsets request to each leader. If it returns an error, the result
-// lacks some partitions.
+// listOffsets sends one ListOffsets request to each leader. If it returns an error, some partitions
+// are missing from the result.
 func (c *call) listOffsets(t *metadata.Topic, partitions []int32, timestamp int64, committed bool,
 ) (map[int32]int64, error) {
 	t, err := c.currentTopic(t)

@@ -70,7 +70,8 @@ type write struct {
 	topic    *metadata.Topic
 	producer *producer
 	keyless  int32
-	// independent lets the other records of a partition go on after one that can never be written.
+	// independent makes the other records of a partition be written even after a record that can
+	// never be written.
 	independent bool
 
 	records []recordRef        // in the order of the input
@@ -84,7 +85,7 @@ type chunk struct {
 	builder *batch.Builder
 	batch   batch.Batch
 	bytes   int
-	records []int32 // their places in write.records
+	records []int32 // their indexes in write.records
 
 	maybeWritten bool  // an attempt may have written it
 	err          error // of the last attempt
@@ -93,7 +94,7 @@ type chunk struct {
 	recordErrors map[int32]string
 }
 
-// recordRef says where a record is: in which batch, and at which index there.
+// recordRef locates a record: its batch, and its index in that batch.
 type recordRef struct {
 	chunk            *chunk
 	partition, index int32
@@ -176,7 +177,7 @@ func (w *write) discard() {
 	clear(w.chunks)
 }
 
-// put adds the record with a place in w.records to a batch.
+// put adds a record to a batch. The parameter place is the record's index in w.records.
 func (w *write) put(ch *chunk, place int32, record batch.Record) error {
 	w.records[place].chunk, w.records[place].index = ch, int32(len(ch.records))
 	ch.records = append(ch.records, place)
@@ -205,8 +206,8 @@ func (w *write) newChunk() *chunk {
 	})}
 }
 
-// buildFirst builds a partition's first batch. Only now is its sequence known, because a refused
-// batch takes none.
+// buildFirst builds a partition's first batch. Its base sequence is not known earlier, because a
+// rejected batch consumes no sequence numbers.
 func (w *write) buildFirst(partition int32) (err error) {
 	ch := w.chunks[partition][0]
 	if ch.batch, err = ch.builder.Build(); err == nil {
@@ -271,7 +272,7 @@ func (w *write) failPartition(partition int32) {
 	if all[0].maybeWritten {
 		all[0].err = apiErrorf(http.StatusGatewayTimeout, "the record was not acknowledged, but may still be written: %v", first)
 		if w.independent && !first.temporary() {
-			first = &apiError{status: http.StatusServiceUnavailable} // the later records are not to blame
+			first = &apiError{status: http.StatusServiceUnavailable} // the later records can be retried
 		}
 	}
 	for _, ch := range all[1:] {
@@ -367,7 +368,7 @@ func (s recordRef) outcome() (int64, *apiError) {
 	return -1, &e
 }
 
-// respond sends the response: head, an entry for each record, and tail. It holds only about
+// respond sends the response: head, an entry for each record, and tail. It buffers only about
 // ioBufferBytes of that text at a time.
 func (w *write) respond(status int, head, tail string, entry func([]byte, recordRef) []byte) error {
 	text := []byte(head)
@@ -393,16 +394,18 @@ func (w *write) respond(status int, head, tail string, entry func([]byte, record
 	return w.c.reply(status, text)
 }
 
-// failedOnBadRecords reports whether a batch is certainly not written because of some of its records.
+// failedOnBadRecords reports whether a batch was rejected because of some of its records, and is
+// certainly not written.
 func (ch *chunk) failedOnBadRecords() bool {
 	k, _ := errors.AsType[*kerr.Error](ch.err)
 	return !ch.maybeWritten &&
 		(k == kerr.MessageTooLarge || k == kerr.RecordListTooLarge || k == kerr.InvalidRecord || k == kerr.InvalidTimestamp)
 }
 
-// retryWithoutRejected takes the records that the broker has refused out of a partition's first batch, and
-// queues the others again. A broker names only some of the bad records, or none, so the others go
-// in two halves: no record is then sent more than a logarithmic number of times.
+// retryWithoutRejected removes the records that the broker has rejected from a partition's first
+// batch, and queues the others again. A broker identifies only some of the bad records, or none, so
+// the others are split into two batches: no record is then sent more than a logarithmic number of
+// times.
 func (w *write) retryWithoutRejected(partition int32) error {
 	ch := w.chunks[partition][0]
 	var halves []*chunk
@@ -425,9 +428,9 @@ func (w *write) retryWithoutRejected(partition int32) error {
 	return w.advance(partition, halves...)
 }
 
-// failure returns the error that stands for the write's failed records, or nil, and whether any
-// record is written. It is that of the first one; but among independent records a passing error
-// comes first, so that a client which looks only at the status tries again.
+// failure returns the error that represents the write's failed records, or nil, and whether any
+// record was written. It is the error of the first failed record. Among independent records a
+// temporary error takes precedence, so that a client that looks only at the status retries.
 func (w *write) failure() (e *apiError, anyWritten bool) {
 	for _, s := range w.records {
 		if s.chunk.err == nil {

@@ -1,14 +1,17 @@
-// Package userconn connects the console's Kafka client to any broker as the user who is logged in. The requests then pass the
-// same authorizer, audit log, quotas and validation as those of other clients.
+// Package userconn connects the Kafka clients of the console and the HTTP API to any broker, as the
+// authenticated HTTP user. Their requests then pass the same authorizer, audit log, quotas and
+// validation as those of other clients.
 //
-// The local broker is reached through a pipe and the others through the cluster port, where brokers trust each other. A
-// stream starts with a two-byte length and a JSON header that names the user. Kafka's protocol follows.
+// A Relay reaches the local broker through a pipe, and the others through the cluster port, where
+// brokers trust each other. A stream starts with a two-byte length and a JSON header that names the
+// user. Kafka's protocol follows.
 //
-// The header also has the user's last revocation, as the opening broker knows it. The serving
-// broker closes the stream when it applies a later one, as it does with its other connections, so a
-// request that is still under way has no effect once the revocation is confirmed. A caller that
-// changes something checks its login after Client or Dial has returned: the header then has no
-// revocation that the login has missed.
+// The header also has the time of the user's last revocation, as the opening broker knows it. The
+// serving broker closes the stream when it applies a later revocation, as it does with its other
+// connections, so a request that is still in flight has no effect once the revocation is confirmed.
+// A caller that changes something must check its user's credentials after Client or Dial has
+// returned. That check then covers every revocation up to the one in the header, and the serving
+// broker covers the later ones.
 package userconn
 
 import (
@@ -45,13 +48,14 @@ const ClientID = "karst-console"
 type Options struct {
 	ID     metadata.BrokerID
 	Server *protocol.Server
-	Link   *transport.Transport // nil: the broker is alone
+	Link   *transport.Transport // nil on a single broker
 	Image  func() *metadata.Image
 	// RevokedAt returns the time of a principal's last revocation in the newest metadata.
 	RevokedAt func(principal string) int64
 }
 
-// Relay opens and serves streams.
+// Relay opens streams to brokers on behalf of users, and serves the streams that are opened to this
+// broker.
 type Relay struct {
 	o       Options
 	streams chan net.Conn
@@ -111,8 +115,9 @@ func (r *Relay) serve(ctx context.Context, c net.Conn) {
 
 var errRevoked = errors.New("the principal was revoked")
 
-// revocationCheck returns the check of a stream's login. This broker's metadata may be behind that of the
-// opening broker, so only a later revocation counts.
+// revocationCheck returns a function that fails once the stream's principal is revoked. This
+// broker's metadata may be behind that of the opening broker, so only a revocation later than the
+// header's counts.
 func (r *Relay) revocationCheck(h header) protocol.RevocationCheck {
 	return func() error {
 		if r.o.RevokedAt(h.Principal) > h.RevokedAt {
@@ -159,7 +164,7 @@ func (r *Relay) Client(who protocol.Identity, more ...kgo.Opt) (*kgo.Client, err
 	opts := append([]kgo.Opt{kgo.SeedBrokers(seed), kgo.ClientID(ClientID)}, more...)
 	return kgo.NewClient(append(opts,
 		kgo.Dialer(dial), kgo.DisableClientMetrics(), kgo.RequestRetries(3),
-		kgo.SoftwareNameAndVersion("kctl", "console"), kgo.MaxVersions(nil), // for the private requests
+		kgo.SoftwareNameAndVersion("kctl", "console"), kgo.MaxVersions(nil), // allows kctl's own request types
 	)...)
 }
 

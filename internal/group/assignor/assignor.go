@@ -1,5 +1,6 @@
-// Package assignor computes the target assignments of consumer groups. Balance comes first, then reading from the member's
-// own rack, then leaving partitions where they are. The package is pure, and equal input gives equal output.
+// Package assignor implements the server-side assignors of consumer groups (KIP-848), Uniform and
+// Range. They compute a group's target assignment. Their priorities are, in order: balance, rack
+// locality, and stickiness. The package is pure, and equal input gives equal output.
 package assignor
 
 import (
@@ -33,7 +34,8 @@ type Member struct {
 	Previous             membership.Partitions // its last target
 }
 
-// Func gives every partition to one subscriber. It returns the targets in the order of the members.
+// Func is an assignor. It assigns every partition to one subscriber, and returns the target
+// assignments in the order of the members.
 type Func func(topics []Topic, members []Member) []membership.Partitions
 
 // ByName holds the assignors under the names that clients use.

@@ -34,7 +34,8 @@ func reassign(assign Func, topics []Topic, members []Member) (loads []int, revok
 	return loads, revoked
 }
 
-// The results are those of Apache Kafka 4.4, except for who gets the odd partition in the last step of uniform.
+// The expected results are those of Apache Kafka 4.4, except for which member gets the extra
+// partition in the last step of the uniform assignor.
 func TestAssignmentsAsMembersJoinAndLeave(t *testing.T) {
 	for name, want := range map[string][]string{
 		"uniform": {"[0 1 2 3 4]", "[0 1 2][3 4]", "[0 1][3 4][2]", "[1 3 4][0 2]"},

@@ -8,8 +8,9 @@ import (
 	"github.com/karstlog/karst/internal/group/membership"
 )
 
-// Range divides each topic into ranges of neighbouring partitions, one for each subscriber. Topics with the same subscribers
-// and partition count are divided alike, so that a member can join them by key. Racks may break up the ranges.
+// Range divides each topic into ranges of consecutive partitions, one for each subscriber. Topics
+// with the same subscribers and partition count are divided alike (co-partitioned), so that a
+// member can join them by key. Rack awareness may break up the ranges.
 func Range(topics []Topic, members []Member) []membership.Partitions {
 	pr := newAssignmentInput(topics, members)
 	bundles := map[string][]*topic{}
@@ -21,7 +22,7 @@ func Range(topics []Topic, members []Member) []membership.Partitions {
 		bundles[string(key)] = append(bundles[string(key)], t)
 	}
 	for _, bundle := range bundles {
-		first := bundle[0].partitions // stands for the whole bundle
+		first := bundle[0].partitions // represents the whole bundle
 		for _, t := range bundle[1:] {
 			for i, p := range t.partitions {
 				first[i].racks &= p.racks
@@ -46,7 +47,7 @@ func (t *topic) divideIntoRanges() {
 	for _, m := range members {
 		m.load = 0
 	}
-	// Static members come first, by instance id, which outlives their restarts.
+	// Static members come first, sorted by instance id, which is stable across restarts.
 	slices.SortFunc(members, func(a, b *member) int {
 		return cmp.Or(min(len(b.InstanceID), 1)-min(len(a.InstanceID), 1), cmp.Compare(a.InstanceID, b.InstanceID), cmp.Compare(a.ID, b.ID))
 	})
@@ -62,7 +63,8 @@ func (t *topic) divideIntoRanges() {
 	}
 }
 
-// keepsRackLayout reports whether racks shaped the previous assignment and it is still complete and even.
+// keepsRackLayout reports whether the previous assignment was rack-aware, and is still complete and
+// balanced.
 func keepsRackLayout(all []*partition, members []*member) bool {
 	var racks rackSet
 	had := map[*member]int{}

@@ -6,8 +6,9 @@ import (
 	"github.com/karstlog/karst/internal/group/membership"
 )
 
-// Uniform spreads all partitions evenly: no member has two more than another member that could take one of them. With equal
-// subscriptions and no racks, it moves the fewest partitions possible.
+// Uniform spreads all partitions evenly: no member has two more partitions than another member that
+// could take one of them. With equal subscriptions and no racks, it moves the fewest partitions
+// possible.
 func Uniform(topics []Topic, members []Member) []membership.Partitions {
 	pr := newAssignmentInput(topics, members)
 	var all []*partition

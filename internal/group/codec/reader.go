@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Reader takes fields from the front of a slice. The first error sticks; after it, everything reads as zero.
+// Reader decodes fields from the front of a slice. Its first error is sticky: after it, every read
+// returns a zero value.
 type Reader struct {
 	Rest     []byte
 	Flexible bool // compact strings, bytes and arrays, and tagged fields (KIP-482)

@@ -10,8 +10,9 @@ import (
 	"github.com/karstlog/karst/internal/group/membership"
 )
 
-// A classic member of a consumer group reconciles through its own calls. Heartbeat tells it to rejoin, JoinGroup reports
-// what it owns, and SyncGroup fetches its assignment. Its generation is its member epoch, and there is no leader.
+// A classic member of a consumer group reconciles through the classic requests. A Heartbeat
+// response asks it to rejoin, its JoinGroup reports the partitions that it owns, and its SyncGroup
+// fetches its assignment. Its generation is its member epoch, and there is no group leader.
 
 const protocolType = "consumer"
 
@@ -28,8 +29,8 @@ func (c *classicMember) protocolNames() (names []string) {
 	return sortedUnique(names)
 }
 
-// metadata returns the member's subscription for a protocol. If the member lacks that protocol, it
-// returns the subscription for the member's first protocol.
+// metadata returns the member's subscription for a protocol. If the member does not support that
+// protocol, it returns the subscription for the member's first protocol.
 func (c *classicMember) metadata(protocol string) []byte {
 	return c.protocols[max(0, slices.IndexFunc(c.protocols, func(p group.Protocol) bool { return p.Name == protocol }))].Metadata
 }
@@ -150,7 +151,7 @@ func (g *Group) classicHeartbeat(s *group.Step, r *group.Heartbeat) error {
 	return nil
 }
 
-// mustRejoin reports whether a classic member must be told to rejoin. A member that waits for
+// mustRejoin reports whether a classic member must be asked to rejoin. A member that waits for
 // partitions rejoins only once, when all of them are free.
 func (g *Group) mustRejoin(m *member) bool {
 	if m.Epoch < g.Epoch || m.State == membership.UnrevokedPartitions {
@@ -164,7 +165,8 @@ func (g *Group) mustRejoin(m *member) bool {
 	return m.State == membership.UnreleasedPartitions
 }
 
-// classicLeave also removes members of the consumer protocol: administrators' tools use LeaveGroup for all.
+// classicLeave handles a LeaveGroup request. It also removes members of the consumer protocol,
+// because admin tools use LeaveGroup for all members.
 func (g *Group) classicLeave(s *group.Step, r *group.Leave) {
 	a := &group.LeaveResponse{}
 	for _, l := range r.Members {

@@ -12,7 +12,7 @@ import (
 // classicSubscription is a ConsumerProtocolSubscription, the metadata in a consumer's JoinGroup.
 type classicSubscription struct {
 	topics []string
-	owned  membership.Partitions // version 1 and up; empty for eager members, which give up everything before they join
+	owned  membership.Partitions // version 1 and up; empty for eager members, which revoke everything before they join
 	rack   string                // version 3 and up
 }
 
@@ -40,7 +40,8 @@ func decodeSubscription(data []byte, im *metadata.Image) (classicSubscription, e
 	return sub, nil
 }
 
-// decodeAssignment reads a ConsumerProtocolAssignment, the answer to a consumer's SyncGroup.
+// decodeAssignment reads a ConsumerProtocolAssignment, the payload of the response to a consumer's
+// SyncGroup.
 func decodeAssignment(data []byte, im *metadata.Image) (membership.Partitions, error) {
 	if len(data) == 0 {
 		return membership.Partitions{}, nil

@@ -18,7 +18,8 @@ import (
 
 var errUnavailable = errors.New("coordinator is not available")
 
-// fixture plays the coordinator's shell for one group. The test decides when jobs end and when writes are appended and committed.
+// fixture drives one group as the coordinator does. The test decides when jobs finish, and when
+// writes are appended and committed.
 type fixture struct {
 	t        testing.TB
 	im       *metadata.Image
@@ -54,7 +55,7 @@ func (r *fixture) apply(c metadata.Command) {
 	r.im = im
 }
 
-// grow adds partitions to a topic, and creates it first.
+// grow adds partitions to a topic, which it creates if necessary.
 func (r *fixture) grow(name string, n int) uuid.UUID {
 	replicas := slices.Repeat([][]metadata.BrokerID{{1}}, n)
 	if t, ok := r.im.Topic(name); ok {

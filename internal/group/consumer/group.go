@@ -1,7 +1,9 @@
-// Package consumer is the membership of a group with the consumer protocol (KIP-848), in which the broker assigns the
-// partitions. The group also serves members of the classic protocol, so an application can change protocols while it runs.
+// Package consumer implements group.Membership for groups that use the consumer protocol (KIP-848),
+// in which the broker assigns the partitions. Such a group also serves members of the classic
+// protocol, so an application can switch protocols while it runs.
 //
-// The package is pure. See group.Membership for how its decisions reach the log, and package membership for the epochs.
+// The package is pure. See group.Membership for how its decisions reach the log, package membership
+// for epochs and reconciliation, and package assignor for the assignors.
 package consumer
 
 import (

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// start makes a rig with broker settings and a topic "a" of four partitions.
+// start creates a fixture with broker settings and a topic "a" of four partitions.
 func start(t testing.TB, settings ...string) (*fixture, uuid.UUID) {
 	static := map[string]string{"group.consumer.assignment.interval.ms": "0"}
 	for _, s := range settings {
@@ -43,7 +43,7 @@ func joining(id string, topics ...string) *Heartbeat {
 	return &Heartbeat{MemberID: id, RebalanceTimeout: time.Minute, Topics: topics, Owned: membership.Partitions{}}
 }
 
-// heartbeat sends h, and updates it as a member would that follows its assignment at once.
+// heartbeat sends h, and updates it like a member that applies its assignment immediately.
 func (r *fixture) heartbeat(h *Heartbeat) *HeartbeatResponse {
 	r.t.Helper()
 	a := r.call(r.request(h), nil).(*HeartbeatResponse)
@@ -383,7 +383,8 @@ func FuzzStoredGroup(f *testing.F) {
 	})
 }
 
-// retryDuringSlowWrite sends h several times while the write of the first attempt is slow, as a client does that retries on one connection.
+// retryDuringSlowWrite sends h several times while the write of the first attempt is slow, like a
+// client that retries on one connection.
 func (r *fixture) retryDuringSlowWrite(h *Heartbeat, attempts int) {
 	for i := range attempts {
 		r.send(r.request(h), func(_ group.Response, err error) { r.equal(err, errUnavailable.Error()) })
@@ -394,7 +395,7 @@ func (r *fixture) retryDuringSlowWrite(h *Heartbeat, attempts int) {
 	r.drain()
 }
 
-// An assignment whose answer a slow write replaced is sent again.
+// An assignment is sent again if a write timeout replaced its response with an error.
 func TestAssignmentIsResentAfterAWriteTimeout(t *testing.T) {
 	for attempts := 1; attempts <= 2; attempts++ {
 		r, _ := start(t)

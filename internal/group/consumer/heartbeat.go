@@ -26,14 +26,15 @@ type Heartbeat struct {
 	Owned                        membership.Partitions
 }
 
-// HeartbeatResponse answers Heartbeat.
+// HeartbeatResponse is the response to Heartbeat.
 type HeartbeatResponse struct {
 	Epoch      int32
 	Interval   time.Duration
 	Assignment membership.Partitions // nil: unchanged
 }
 
-// Request checks what does not depend on the group, outside its lock, and wraps the heartbeat for group.Group.Decide.
+// Request validates the parts of the heartbeat that do not depend on the group, outside the group's
+// lock, and wraps the heartbeat for group.Group.Decide.
 func (r *Heartbeat) Request(c *config.ConsumerGroup) (*group.MembershipRequest, error) {
 	if problem := r.validationProblem(); problem != "" {
 		return nil, fmt.Errorf("%w: %s", group.ErrInvalidRequest, problem)
@@ -98,7 +99,7 @@ func (g *Group) heartbeat(s *group.Step, r *Heartbeat) error {
 	case known != nil && known.Data.classic != nil && r.Epoch != membership.JoinEpoch:
 		return group.ErrUnknownMember
 	case r.Epoch == membership.StaticLeaveEpoch && r.InstanceID == "" && (known == nil || known.InstanceID == ""):
-		// Kafka also refuses a static member that omits its instance id here, as franz-go does.
+		// Kafka also rejects a static member that omits its instance id here, as franz-go does.
 		return fmt.Errorf("%w: only a static member can leave with epoch -2", group.ErrInvalidRequest)
 	case r.Epoch < 0:
 		return g.leave(s, r)
@@ -108,7 +109,8 @@ func (g *Group) heartbeat(s *group.Step, r *Heartbeat) error {
 	if err != nil {
 		return err
 	}
-	// The last answer may be lost with its connection, and franz-go then repeats its request as it was.
+	// The last response may have been lost with its connection, and franz-go then resends its
+	// request unchanged.
 	reconnected := m.Data.connection != r.Connection
 	m.Data.resolved = m.Data.resolved && m.Data.permissions.CacheKey == r.Permissions.CacheKey
 	m.Data.connection, m.Data.permissions = r.Connection, r.Permissions
@@ -169,7 +171,7 @@ func (g *Group) bumpIfTopicsChanged(s *group.Step) {
 }
 
 // reconcile moves a member toward its target assignment. Topics that the member no longer
-// subscribes to are taken away at once, without waiting for the next target.
+// subscribes to are revoked immediately, without waiting for the next target assignment.
 func (g *Group) reconcile(s *group.Step, m *member, owned membership.Partitions) (send bool) {
 	if g.Epoch == g.TargetEpoch {
 		return g.Reconcile(s, m, owned, nil)

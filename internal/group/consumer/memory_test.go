@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/group/membership"
 )
 
-// The collector lets the heap grow to twice what is live, so this keeps a group below 8 KiB.
+// The garbage collector lets the heap grow to twice the live size, so this limit keeps a group
+// below 8 KiB.
 func TestSmallGroupHeapUsageIsBounded(t *testing.T) {
 	const groups, limit = 500, 4 << 10
 	r := newFixture(t, config.GroupConfig{Consumer: config.ConsumerGroup{

@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Upgrade implements group.ClassicCompatible. Members keep their ids, their generation as the epoch, and their partitions.
+// Upgrade implements group.ClassicCompatible. Members keep their ids and their partitions, and
+// their generation becomes their epoch.
 func (g *Group) Upgrade(s *group.Step, old *group.Metadata, protocols map[string][]group.Protocol) error {
 	members, err := g.convertClassicMembers(old, protocols)
 	if err != nil {
@@ -89,8 +90,9 @@ func (g *Group) targetIsComplete() bool {
 // maxDowngradeBytes keeps a downgrade within a batch of the default size. A larger group stays a consumer group.
 const maxDowngradeBytes = 900 << 10
 
-// maybeDowngrade makes the group classic once it has only classic members. It waits until they have the same epoch, because
-// a classic group has one generation and would refuse the commits of the others.
+// maybeDowngrade converts the group to a classic group once it has only classic members. It waits
+// until they have the same epoch, because a classic group has one generation and would reject the
+// commits of the other members.
 func (g *Group) maybeDowngrade(s *group.Step) {
 	if g.classicMembers == 0 || g.classicMembers < g.Len() || !g.config().Downgrade {
 		return

@@ -88,7 +88,7 @@ func (a *app) reload() {
 	a.settle()
 }
 
-// addPartition tells the group of a new partition, and leaves its write in the queue.
+// addPartition notifies the group of a new partition, and leaves the resulting write in the queue.
 func (a *app) addPartition() {
 	before, _ := a.im.Topic("t")
 	a.grow("t", 1)
@@ -160,7 +160,8 @@ func TestInitialOffsetOfNewPartitionDoesNotCountAsCommit(t *testing.T) {
 		a.expect(nil, a.commit(7))
 		a.addPartition()
 		a.has("0@7 2@0")
-		// Without the commit, the log is what 0.6.0 has stored for a mere subscriber.
+		// Without the commit, the log is what release 0.6.0 stored for a group that only
+		// subscribes.
 		a.log = slices.DeleteFunc(a.log, func(r group.Record) bool {
 			o, ok := r.(*group.OffsetRecord)
 			return ok && o.Partition == 0
@@ -302,7 +303,7 @@ func TestLiveResetWaitsForTransactionsAndHoldsNewOnes(t *testing.T) {
 		a.expect(nil, a.inTxn(1, 91))
 		a.g.EndTxn(1, true)
 		a.expect(group.ErrResetting, a.inTxn(1, 92))
-		a.advance(time.Minute) // the user has given up
+		a.advance(time.Minute) // the user has abandoned the reset
 		a.expect(nil, a.inTxn(1, 92))
 		a.g.EndTxn(1, true)
 		a.expect(group.ErrOffsetChanged,

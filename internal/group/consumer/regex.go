@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// Permissions holds a member's permissions, which decide the topics that its regular expression may
-// match.
+// Permissions holds a member's permissions, which determine the topics that its regular expression
+// may match.
 type Permissions struct {
 	CacheKey    string                  // equal for members with equal permissions
 	MayDescribe func(topic string) bool // called outside the lock; nil until this coordinator has had a heartbeat
@@ -70,7 +70,7 @@ func filter(names []string, keep func(string) bool) []string {
 }
 
 // resolveRegex matches the member's regular expression against the topics again, outside the lock,
-// and then calls the function then. Each member gets only the topics that it may describe.
+// and then calls the continuation then. Each member gets only the topics that it may describe.
 func (g *Group) resolveRegex(s *group.Step, m *member, then func(*group.Step) error) error {
 	regex, im := m.Data.regex, g.cluster.Image()
 	p := g.patterns[regex]

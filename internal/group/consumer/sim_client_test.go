@@ -22,8 +22,8 @@ const (
 	cooperative
 )
 
-// client is one run of a consumer process. As its offset it commits a serial number that it drew when it got the partition,
-// so a later owner always commits a higher one.
+// client is one run of a consumer process. As its offset it commits a sequence number that it drew
+// when it was assigned the partition, so a later owner always commits a higher one.
 type client struct {
 	w            *world
 	protocol     protocol
@@ -38,11 +38,11 @@ type client struct {
 	late     *group.Commit // is stuck in the network
 
 	next, revokeAt time.Duration
-	lease          time.Duration // the coordinator cannot end its session before
+	lease          time.Duration // the coordinator cannot expire its session before this time
 	busy, stopped  bool
 	dirty          bool // it must send a full heartbeat, or rejoin
 	sync           *group.Sync
-	image          uint64 // that it last joined with
+	image          uint64 // the metadata image that it last joined with
 }
 
 func (w *world) newClient(instance string) *client {
@@ -125,7 +125,7 @@ func (c *client) checkOwners() {
 	}
 }
 
-// call sends a request of the membership protocol. ok gets the answer if there is no error.
+// call sends a request of the membership protocol. ok receives the response if there is no error.
 func (c *client) call(q group.Request, ok func(group.Response)) {
 	w, sent := c.w, c.w.now.Mono
 	c.busy = true

@@ -25,10 +25,12 @@ const (
 	simRebalance = 8 * time.Second
 )
 
-// TestSimulation runs clients of both protocols against one group. Clients crash, stall, restart with the other protocol and
-// lose answers; the log refuses and delays writes; the coordinator fails over. The rules:
-//  1. Two members whose sessions are running never own the same partition.
-//  2. A commit of an earlier owner never follows that of a later one, and every answered commit and epoch is in the log.
+// TestSimulation runs clients of both protocols against one group. Clients crash, stall, restart
+// with the other protocol and lose responses. The log rejects and delays writes, and the
+// coordinator fails over. The invariants are:
+//  1. Two members with live sessions never own the same partition.
+//  2. A commit of an earlier owner never follows that of a later one, and every acknowledged commit
+//     and epoch is in the log.
 //  3. After the faults, every subscribed partition gets an owner that subscribes to it.
 //  4. The log then describes the same group as the coordinator's memory.
 func TestSimulation(t *testing.T) {

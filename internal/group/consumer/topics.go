@@ -89,8 +89,9 @@ func (t *subscribedTopics) countSubscribers(names []string, n int) {
 	t.fresh = t.fresh && t.names.Len() == before
 }
 
-// refreshIntervalPerTopic is the pause per subscribed topic between two lookups of the topics' metadata. It
-// limits the time spent on lookups, since every transaction makes a new metadata image.
+// refreshIntervalPerTopic, multiplied by the number of subscribed topics, is the minimum interval
+// between two lookups of the topics' metadata. It limits the time spent on lookups, since every
+// transaction creates a new metadata image.
 const refreshIntervalPerTopic = 50 * time.Microsecond
 
 // refresh looks the topics up and reports whether their hash changed.

@@ -13,13 +13,15 @@ import (
 const (
 	// logStartTimeout is the longest time for which a commit waits for the partitions' leaders.
 	logStartTimeout = 250 * time.Millisecond
-	// idleCommitGap is far above the usual time between two commits of a consumer that gets records.
+	// idleCommitGap is the time between two commits beyond which a consumer is assumed to have been
+	// away. It is far above the usual commit interval of a consumer that receives records.
 	idleCommitGap = 20 * time.Second
 )
 
-// fillLogStarts adds to a commit what the group needs to see whether it passes deleted records. It
-// asks the leaders, which an ordinary commit must not wait for. So it does that only if this
-// broker's replica begins above the old offset or, without a replica, if the consumer was away.
+// fillLogStarts adds to a commit the information that the group needs to detect that it skips
+// deleted records. That requires a request to the partitions' leaders, which an ordinary commit
+// must not wait for. So it asks them only if this broker's replica starts above the old offset or,
+// without a local replica, if the consumer was away.
 func (s *shard) fillLogStarts(id string, offsets []group.CommitOffset) {
 	var asked []*group.CommitOffset
 	var lags []Lag
@@ -50,7 +52,7 @@ func (s *shard) fillLogStarts(id string, offsets []group.CommitOffset) {
 		if l := lags[i]; l.Start != nil {
 			o.LogStart, o.OutOfRangeBelow, o.Skipped = *l.Start, l.OutOfRangeBelow, l.Skipped
 		} else {
-			o.OutOfRangeBelow = o.LogStart // in doubt, what the local replica shows is a loss
+			o.OutOfRangeBelow = o.LogStart // without the leader's response, a gap in the local replica counts as a loss
 		}
 	}
 }

@@ -39,7 +39,7 @@ func TestRejectedWritesKeepMemoryConsistentWithLog(t *testing.T) {
 	if err := r.callWhenLoaded("g", huge).err; !errors.As(err, new(*batch.TooLargeError)) {
 		t.Fatal(err)
 	}
-	// Hold the queue, so that a second join builds on the one that will be refused.
+	// Hold the queue, so that a second join builds on the one that will be rejected.
 	s := (*r.shards.Load())[0]
 	hold := func(on bool) {
 		s.mu.Lock()

@@ -1,15 +1,17 @@
-// Package coordinator runs the consumer groups of this broker. A group's coordinator is the leader of the __consumer_offsets
-// partition that its id hashes to. Each such partition has a shard, which is loaded when this broker becomes its leader and
-// dropped when the leadership ends.
+// Package coordinator is the group coordinator of this broker. A group's coordinator is the leader
+// of the __consumer_offsets partition that the group id hashes to. Each such partition has a shard,
+// which is loaded when this broker becomes the partition's leader and dropped when the leadership
+// ends.
 //
-// A shard drives the state machines of package group. It decides under its lock, appends the records outside the lock, and
-// responds once the high watermark has passed them. Records queued during an append form the next batch.
+// A shard drives the state machines of package group. It makes decisions under its lock, appends
+// the records outside the lock, and responds once the high watermark has passed them. Records that
+// are queued during an append form the next batch.
 //
 // A shard's lock is a leaf lock. No code blocks or writes while holding it.
 //
-// Offsets and classic groups show only committed state, so a failover takes back nothing that a
-// client has seen. The newer group types change their members ahead of the log and hold the
-// responses back, so that heartbeats need not queue behind writes; a refused write reloads the
+// Offsets and classic groups expose only committed state, so a failover never undoes anything that
+// a client has seen. The newer group types change their members ahead of the log and hold the
+// responses back, so that heartbeats need not queue behind writes. A rejected write reloads such a
 // group. Assignors run outside the lock, so that a large group does not stall the others.
 package coordinator
 
@@ -58,17 +60,18 @@ type Options struct {
 	// Subscribe subscribes to the same metadata images that Set follows.
 	Subscribe func() replica.Subscription
 	Wall      func() time.Time // nil: time.Now
-	// Cutoff returns the time of Wall since which the cluster has run for a term. nil: it always ran.
+	// Cutoff returns the wall clock time since which the cluster has run for the given period. If
+	// it is nil, the cluster is assumed never to have been down.
 	Cutoff      func(retention time.Duration) time.Time
-	RecordEvent func(kctlmsg.Event) // adds to the history; it may be nil
+	RecordEvent func(kctlmsg.Event) // adds to the event history; may be nil
 	Logger      *slog.Logger
 	Failures    *taskhealth.Tracker
 	Registry    prometheus.Registerer // nil: nothing is counted
-	// ShareStates has the start offsets of share groups.
+	// ShareStates stores the start offsets of share groups.
 	ShareStates *store.Store
 	ShareQueues ShareQueues
-	// MeasureRemote measures offsets in partitions that another broker leads and returns the results in order. Missing results
-	// count as unknown. It may be nil.
+	// MeasureRemote measures the lag in partitions that another broker leads, and returns the
+	// results in order. Missing results count as unknown. It may be nil.
 	MeasureRemote func(ctx context.Context, leader metadata.BrokerID, places []LagQuery) []LagResult
 	// SyncMetadata waits until Set has all metadata that was committed before the call. It may be nil.
 	SyncMetadata func(context.Context) error
@@ -79,7 +82,8 @@ type Options struct {
 // Coordinator coordinates the groups of this broker. It has one shard for each partition of
 // __consumer_offsets that the broker leads.
 type Coordinator struct {
-	// SyncShare carries out a share group's Sync. It is set before the first request.
+	// SyncShare carries out a share.SyncStates request of a share group. It is set before the first
+	// request.
 	SyncShare func(ctx context.Context, id string, request share.SyncStates) error
 
 	self     metadata.BrokerID
@@ -117,7 +121,7 @@ const minInitialDelay = 10 * time.Millisecond
 // maxLoading is how many partitions are read at a time.
 const maxLoading = 4
 
-// New makes a Coordinator that coordinates nothing before Run.
+// New creates a Coordinator. It coordinates no groups until Run is called.
 func New(o Options) *Coordinator {
 	if o.Wall == nil {
 		o.Wall = time.Now
@@ -153,8 +157,8 @@ func New(o Options) *Coordinator {
 	return c
 }
 
-// Run follows the metadata, loads and unloads shards, and runs the groups' timers, until ctx ends. Every call that waits
-// then is answered with ErrNotCoordinator.
+// Run follows the metadata, loads and unloads shards, and runs the groups' timers, until ctx ends.
+// Every call that is still waiting then fails with ErrNotCoordinator.
 func (c *Coordinator) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -175,7 +179,8 @@ func (c *Coordinator) now() group.Now {
 	return group.Now{Mono: time.Since(c.start), Wall: c.wall().UnixMilli()}
 }
 
-// PartitionCount is how many partitions __consumer_offsets has; 0 while it does not exist.
+// PartitionCount returns the number of partitions of __consumer_offsets, or 0 while the topic does
+// not exist.
 func (c *Coordinator) PartitionCount() int32 {
 	t, ok := c.set.Image().Topic(Topic)
 	if !ok {
@@ -205,7 +210,7 @@ func (c *Coordinator) shardAt(i int) (*shard, error) {
 }
 
 // noShardError returns the error for a partition of __consumer_offsets that has no shard here. A
-// new leader lacks the shard only briefly.
+// new leader is without its shard only briefly.
 func (c *Coordinator) noShardError(partition int) error {
 	if p, err := c.set.Get(Topic, int32(partition)); err == nil && p.Confirmed() {
 		return ErrLoading
@@ -213,11 +218,11 @@ func (c *Coordinator) noShardError(partition int) error {
 	return ErrNotCoordinator
 }
 
-// ReplyFunc receives the answer to a call, or an error of this package or of package group. It is called once, from any
-// goroutine, without a lock held; it must not block.
+// ReplyFunc receives the response to a call, or an error of this package or of package group. It is
+// called once, from any goroutine, without a lock held. It must not block.
 type ReplyFunc func(a group.Response, err error)
 
-// Call passes a request to a group. Done may be called before Call returns, or much later.
+// Call passes a request to a group. done may be called before Call returns, or much later.
 func (c *Coordinator) Call(id string, r group.Request, done ReplyFunc) {
 	s, err := c.shardOf(id)
 	if commit, ok := r.(*group.Commit); ok && err == nil {
@@ -237,8 +242,8 @@ func (c *Coordinator) Call(id string, r group.Request, done ReplyFunc) {
 	}
 }
 
-// CallAndWait is Call for a request that waits for one write at most, and so for
-// offsets.commit.timeout.ms.
+// CallAndWait is the blocking form of Call. It is for requests that wait for at most one write, and
+// so for at most offsets.commit.timeout.ms.
 func (c *Coordinator) CallAndWait(id string, r group.Request) (resp group.Response, _ error) {
 	done := make(chan error, 1)
 	c.Call(id, r, func(a group.Response, err error) {
@@ -259,8 +264,8 @@ func (c *Coordinator) View(id string, f func(*group.Group)) error {
 	return s.viewGroup(id, f)
 }
 
-// EachGroup calls f with every group that this broker coordinates, in no order; groups that do not exist are left out. ErrLoading
-// says that some may be missing.
+// EachGroup calls f with every existing group that this broker coordinates, in no particular order.
+// ErrLoading indicates that some groups may be missing.
 func (c *Coordinator) EachGroup(f func(*group.Group)) error {
 	var err error
 	for _, s := range *c.shards.Load() {
@@ -271,8 +276,8 @@ func (c *Coordinator) EachGroup(f func(*group.Group)) error {
 	return err
 }
 
-// EachGroupIn is EachGroup for one partition of __consumer_offsets. Without an error, which is one of Call's,
-// no group of the partition is missing.
+// EachGroupIn is like EachGroup for one partition of __consumer_offsets. It returns the same errors
+// as Call. If it returns nil, it has visited every group of the partition.
 func (c *Coordinator) EachGroupIn(partition int32, f func(*group.Group)) error {
 	s, err := c.shardAt(int(partition))
 	if err != nil {
@@ -281,7 +286,7 @@ func (c *Coordinator) EachGroupIn(partition int32, f func(*group.Group)) error {
 	if err := s.eachGroup(f); err != nil {
 		return err
 	}
-	return s.viewGroup("", func(*group.Group) {}) // eachGroup takes a closed shard for an empty one
+	return s.viewGroup("", func(*group.Group) {}) // eachGroup treats a closed shard as empty
 }
 
 // groupLoaders lists the group types that are served besides the classic one, with their loaders.
@@ -293,7 +298,8 @@ func (c *Coordinator) groupLoaders() map[group.Type]group.Loader {
 	}
 }
 
-// Config returns the settings in force for a group, which need not exist. The result must not be changed.
+// Config returns the settings in effect for a group, which need not exist. The result must not be
+// modified.
 func (c *Coordinator) Config(id string) *config.GroupConfig {
 	return c.settings.ForGroup(c.set.Image(), id)
 }

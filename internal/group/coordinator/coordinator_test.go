@@ -59,7 +59,7 @@ func TestCommitFromOldGenerationIsRejected(t *testing.T) {
 	}
 }
 
-// member is a commit by a member.
+// member returns a commit by a member.
 func member(j *group.JoinResponse, offset int64) *group.Commit {
 	c := commit(offset)
 	c.MemberID, c.Generation = j.MemberID, j.Generation
@@ -77,7 +77,7 @@ func TestGroupSurvivesCoordinatorChange(t *testing.T) {
 		t.Fatal(lone.err)
 	}
 	parked := r.begin("other", join(""))
-	waiting := r.begin("g", join("")) // makes the member rejoin, which it does not
+	waiting := r.begin("g", join("")) // starts a rebalance in which the member does not rejoin
 	r.register()
 	for _, c := range []chan callResult{parked, waiting} {
 		if a := r.wait(c); a.err != nil && !errors.Is(a.err, ErrNotCoordinator) {
@@ -156,7 +156,7 @@ func TestUnreplicatedCommitTimesOut(t *testing.T) {
 	if got := r.offset("g"); got != -1 {
 		t.Errorf("shown before it is committed: %d", got)
 	}
-	r.sync() // it becomes so after all
+	r.sync() // the commit is replicated after all
 	r.eventually("the offset is shown", func() bool { return r.offset("g") == 5 })
 }
 
@@ -268,8 +268,8 @@ func TestShutdownFailsPendingCalls(t *testing.T) {
 	}
 }
 
-// Many write at the same time; what is gathered into one batch is applied in the order in which it was decided, and none
-// is lost over a reload.
+// Many clients commit concurrently. Commits that share a batch are applied in the order in which
+// they were decided, and none is lost in a reload.
 func TestConcurrentCommitsKeepTheirOrder(t *testing.T) {
 	const groups, commits = 8, 200
 	r := newFixture(t, fixtureOptions{})
@@ -367,7 +367,7 @@ func TestClockJumpExpiresNoOffsets(t *testing.T) {
 	}
 }
 
-// A tombstone behind a pending commit would win over it, in memory and in the compacted log.
+// A tombstone after a pending commit would override it, in memory and in the compacted log.
 func TestOffsetWithAPendingCommitDoesNotExpire(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	r.callWhenLoaded("g", commit(5))

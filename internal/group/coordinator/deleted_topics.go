@@ -18,14 +18,14 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// The offsets of a deleted topic are removed, so that a recreated topic does not inherit them. But
-// first they are saved with the topic's retained logs, for an undelete. Meanwhile their topic id
-// hides them from clients (see OffsetBelongsTo). If the coordinator fails in between, the next one finds the
-// offsets and saves them.
+// The offsets of a deleted topic are removed, so that a recreated topic does not inherit them.
+// Before that, they are saved with the topic's retained logs, so that an undelete can restore them.
+// Meanwhile their topic id hides them from clients (see OffsetBelongsTo). If the coordinator fails
+// in between, the next one finds the offsets and saves them.
 //
 // All this happens in the background, when clients may already commit offsets in a new topic of the
-// same name. Those commits are recognized by their topic id, which every offset has in memory unless
-// it was loaded from a record without one.
+// same name. Those commits are recognized by their topic id, which every offset has in memory
+// unless it was loaded from a record without one.
 
 // deletedTopic is a topic whose offsets have not all been saved yet.
 type deletedTopic struct {
@@ -78,7 +78,8 @@ func (c *Coordinator) topicsDeleted(topics []*metadata.Topic) {
 }
 
 // findDeletedTopics looks for the offsets of deleted topics after a load. It drops those that
-// OffsetBelongsTo cannot hide: the record of an offset with its own retention time has no topic id.
+// OffsetBelongsTo cannot hide, because the record of an offset with its own retention time has no
+// topic id.
 func (s *shard) findDeletedTopics() {
 	im, unknown := s.c.set.Image(), map[uuid.UUID]string{}
 	s.dropOffsets(func(g *group.Group) (gone []group.CommittedOffset) {
@@ -154,7 +155,7 @@ func (c *Coordinator) saveDeletedLoop(ctx context.Context) {
 	}
 }
 
-// topicOffsets is what this coordinator's groups have in one deleted topic.
+// topicOffsets holds the offsets that this coordinator's groups have in one deleted topic.
 type topicOffsets struct {
 	byGroup   map[string][]group.CommittedOffset
 	retained  []*wire.PbRetainedOffset // the same offsets, and those of share groups

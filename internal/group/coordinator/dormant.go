@@ -15,9 +15,10 @@ import (
 	"github.com/karstlog/karst/internal/util/fairshare"
 )
 
-// A long-lived group keeps an offset beyond its retention until the partition's leader reports a
-// log start above it, or until the group is evicted. The log end is not considered: the high
-// watermark can be too low after a restart, and a mirror or a restore may still be filling the log.
+// A long-lived group keeps an offset beyond its retention period until the partition's leader
+// reports a higher log start offset, or until the group is evicted. The log end offset is not
+// considered: the high watermark can be too low after a restart, and a mirror or a restore may
+// still be filling the log.
 
 const (
 	// maxDormantGroups limits the dormant groups of one shard; see package fairshare.
@@ -32,7 +33,8 @@ type logStarts struct {
 	of map[group.TopicPartition]int64 // lag.Unknown if the leader has not responded
 }
 
-// isOutOfLog reports whether an offset is known to be below its log, or to belong to a deleted topic.
+// isOutOfLog reports whether an offset is known to be below the log start offset, or to belong to a
+// deleted topic.
 func (l logStarts) isOutOfLog(o group.CommittedOffset) bool {
 	t, exists := l.im.Topic(o.Topic)
 	if !exists || !OffsetBelongsTo(t, &o.Offset) || uint(o.Partition) >= uint(len(t.Partitions)) {
@@ -47,8 +49,9 @@ func (l logStarts) retains(o group.CommittedOffset) bool {
 	return asked && start != lag.Unknown && !l.isOutOfLog(o)
 }
 
-// logStartsPastRetention looks up the log start of each partition in which a group has an overdue offset.
-// It also marks the offsets of the groups that have become long-lived.
+// logStartsPastRetention looks up the log start offset of each partition in which a group has an
+// offset that is past its retention period. It also marks the offsets of the groups that have
+// become long-lived.
 func (s *shard) logStartsPastRetention(ctx context.Context, policy group.RetentionPolicy) logStarts {
 	starts := logStarts{im: s.c.set.Image(), of: map[group.TopicPartition]int64{}}
 	s.decideForEachGroup(func(e *groupEntry, now group.Now) group.Decision {

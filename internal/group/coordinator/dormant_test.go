@@ -33,7 +33,7 @@ func (r *fixture) commitIn(id, topic string, offset int64, c group.Commit) {
 	}
 }
 
-// expireAfter runs the expiration check after a pause, and returns the texts of its events.
+// expireAfter runs the expiration check after an idle period, and returns the texts of its events.
 func (r *fixture) expireAfter(idle time.Duration) (events []string) {
 	r.wall.Add(idle.Milliseconds())
 	r.waitActive()

@@ -20,7 +20,8 @@ const (
 	maxOffsetsInEvent = 20              // in the text of an event; the log has all
 )
 
-// RetentionPolicy returns how old offsets may get now, and the offsets.retention.minutes that is in force.
+// RetentionPolicy returns the current policy for offset expiration, and the
+// offsets.retention.minutes that is in effect.
 func (c *Coordinator) RetentionPolicy() (group.RetentionPolicy, time.Duration) {
 	im := c.set.Image()
 	layers := c.set.Layers(im, "")
@@ -48,7 +49,8 @@ func (c *Coordinator) expireOffsetsLoop(ctx context.Context) {
 	}
 }
 
-// expiry is the removal of a group's offsets. Its channel gets nil if the write has failed.
+// expiry is a pending removal of a group's expired offsets. Its channel receives nil if the write
+// has failed.
 type expiry struct {
 	group   string
 	resp    chan group.Response
@@ -82,7 +84,8 @@ func (s *shard) expireOffsets(ctx context.Context) (begun []expiry) {
 	return begun
 }
 
-// recordExpiries waits for removals of offsets, and tells of those that had unread records.
+// recordExpiries waits for the removals of expired offsets, and reports those that had unread
+// records.
 func (c *Coordinator) recordExpiries(ctx context.Context, begun []expiry) {
 	var lags []Lag
 	bounds := []int{0}
@@ -104,7 +107,8 @@ func (c *Coordinator) recordExpiries(ctx context.Context, begun []expiry) {
 	}
 }
 
-// recordExpiry names a group's expired offsets, so that a user can set them again.
+// recordExpiry logs a group's expired offsets and records an event, so that a user can set them
+// again.
 func (c *Coordinator) recordExpiry(x expiry, lags []Lag) {
 	id, cause := x.group, ""
 	if x.evicted {

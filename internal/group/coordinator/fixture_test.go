@@ -21,11 +21,11 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// limit is for machines that do something else.
+// limit is a generous timeout, for busy machines.
 const limit = time.Minute
 
-// fixture is a coordinator over logs in memory. The test changes the metadata by hand; with durable topics it says when the
-// high watermark moves, by sync.
+// fixture is a coordinator with in-memory logs. The test changes the metadata directly. With
+// durable topics, it advances the high watermark by calling sync.
 type fixture struct {
 	*Coordinator
 	t    *testing.T
@@ -99,7 +99,7 @@ func (r *fixture) apply(c metadata.Command) {
 	r.feed <- u
 }
 
-// register makes the broker known again: it leads everything it led, in a new epoch.
+// register registers the broker again. It then leads the same partitions in a new leader epoch.
 func (r *fixture) register() {
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: newID(r.t)}})
 }
@@ -131,20 +131,20 @@ func (r *fixture) sync() {
 	r.set.OnLogSynced(r.log())
 }
 
-// callResult is how a call ended.
+// callResult is the outcome of a call.
 type callResult struct {
 	group.Response
 	err error
 }
 
-// begin calls and returns where the answer will come.
+// begin starts a call, and returns the channel that receives its result.
 func (r *fixture) begin(id string, q group.Request) chan callResult {
 	out := make(chan callResult, 2)
 	r.Call(id, q, func(a group.Response, err error) { out <- callResult{a, err} })
 	return out
 }
 
-// callWhenLoaded calls until the coordinator is loaded, and waits for the answer.
+// callWhenLoaded retries a call until the coordinator is loaded, and waits for the result.
 func (r *fixture) callWhenLoaded(id string, q group.Request) callResult {
 	r.t.Helper()
 	r.waitActive()
@@ -162,7 +162,7 @@ func (r *fixture) wait(c chan callResult) callResult {
 	}
 }
 
-// wantPending fails if an answer is there.
+// wantPending fails the test if the call already has a result.
 func (r *fixture) wantPending(what string, c chan callResult) {
 	r.t.Helper()
 	select {
@@ -205,12 +205,13 @@ func (r *fixture) state(id string) (st group.State, members int) {
 	return st, members
 }
 
-// commit is a commit of t-0 by nobody in particular.
+// commit returns a commit of t-0 by a non-member.
 func commit(offset int64) *group.Commit {
 	return &group.Commit{Generation: -1, Retention: -1, Offsets: []group.CommitOffset{{Topic: "t", Offset: offset, LeaderEpoch: -1}}}
 }
 
-// join is that of a member of old clients, who need no second call.
+// join returns the JoinGroup request of an old client, which needs no second request for its member
+// id.
 func join(member string) *group.Join {
 	return &group.Join{
 		MemberID: member, ClientID: "c", ProtocolType: "consumer", Protocols: []group.Protocol{{Name: "range", Metadata: []byte("m")}},
@@ -218,7 +219,8 @@ func join(member string) *group.Join {
 	}
 }
 
-// stable makes a group with one member and its assignment, and returns what the member was told.
+// stable creates a group with one member and its assignment, and returns the member's JoinGroup
+// response.
 func (r *fixture) stable(id string, j *group.Join) *group.JoinResponse {
 	r.t.Helper()
 	a := r.callWhenLoaded(id, j)

@@ -17,19 +17,21 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// SetTypicalCommitDelay replaces a group's habit, if this broker still coordinates it.
+// SetTypicalCommitDelay replaces a group's typical commit delay, if this broker still coordinates
+// the group.
 func (c *Coordinator) SetTypicalCommitDelay(id string, h kctlmsg.TypicalCommitDelay) {
 	if s, err := c.shardOf(id); err == nil {
-		_ = s.viewGroup(id, func(g *group.Group) { g.SetTypicalCommitDelay(h) }) // else the next coordinator learns it
+		_ = s.viewGroup(id, func(g *group.Group) { g.SetTypicalCommitDelay(h) }) // after an error, the next coordinator measures it again
 	}
 }
 
-// LagQuery is an offset in a partition: where a group reads next.
+// LagQuery identifies the offset in a partition at which a group reads next, and from which its lag
+// is measured.
 type LagQuery struct {
 	Topic       string
 	Partition   int32
 	Offset      int64 // -1: the log start
-	UnseenEpoch int32 // see Unseen
+	UnseenEpoch int32 // see UnseenEpochOf
 
 	ShareGroup  string // see kctlmsg.LagQuery
 	ResetMs     int64
@@ -40,8 +42,8 @@ type LagQuery struct {
 	PassedFrom, PassedTo int64
 }
 
-// LagResult is what a partition's leader says about a LagQuery. It travels as kctlmsg.LagResult, which
-// explains the fields.
+// LagResult is the response of a partition's leader to a LagQuery. It is sent between brokers as
+// kctlmsg.LagResult, which documents the fields.
 type LagResult struct {
 	Known     bool // false: the leader was unreachable, or the partition does not exist
 	End       int64
@@ -57,7 +59,7 @@ type LagResult struct {
 	First           *int64
 }
 
-// PositionAt returns the position of a group at the offset that was measured. d must be Known.
+// PositionAt returns the position of a group at the offset that was measured. d.Known must be true.
 func (d LagResult) PositionAt(offset int64) lag.Position {
 	unknown := new(int64(lag.Unknown))
 	p := lag.At(*cmp.Or(d.RewindTo, &offset), *cmp.Or(d.Start, unknown), d.End)
@@ -71,7 +73,7 @@ func (d LagResult) PositionAt(offset int64) lag.Position {
 	return p
 }
 
-// Lag is what a group has yet to read of one partition.
+// Lag is a group's lag in one partition.
 type Lag struct {
 	LagQuery
 	LagResult
@@ -83,7 +85,7 @@ type Lag struct {
 	Discarded   kctlmsg.DiscardedRecords
 }
 
-// Position is where the group stands. l must be Known.
+// Position returns the group's position in the partition. l.Known must be true.
 func (l Lag) Position() lag.Position {
 	p := l.PositionAt(l.Offset)
 	p.Done, p.Queue.Discarded = l.Complete, l.Discarded
@@ -188,8 +190,9 @@ func (c *Coordinator) MeasureLag(p LagQuery) LagResult {
 	return d
 }
 
-// searchLog gives a position the batches of a leader's log until it has its next record. The first
-// read is small, since one header is mostly enough. After an error, the search stays unfinished.
+// searchLog scans the batches of a leader's log until it finds the position's next record. The
+// first read is small, since one header is usually enough. After an error, the search stays
+// unfinished.
 func searchLog(part *replica.Partition, at *lag.Position, stable int64) {
 	const firstRead, laterReads = 512, 64 << 10
 	txns := abortedTxns{part: part, stable: stable}
@@ -203,8 +206,9 @@ func searchLog(part *replica.Partition, at *lag.Position, stable int64) {
 	}
 }
 
-// abortedTxns tells which batches a read_committed consumer would drop. It reads the transaction
-// index only when it meets a transaction, and then for many batches at once.
+// abortedTxns identifies the batches that a read_committed consumer would drop. It reads the
+// transaction index only when it meets a transactional batch, and then for many batches in one
+// read.
 type abortedTxns struct {
 	part           *replica.Partition
 	stable, listed int64 // the last stable offset, and the offset up to which list is complete

@@ -37,7 +37,7 @@ func (r *fixture) produce(partition int32, timestamps ...int64) {
 
 func (r *fixture) wallNow() time.Time { return time.UnixMilli(r.wall.Load()) }
 
-// lag is records and age of each partition that a group has an offset of.
+// lag returns the lag, in records and in time, of each partition in which a group has an offset.
 func (r *fixture) lag(id string) (out []measured) {
 	r.t.Helper()
 	lags, err := r.Lag(context.Background(), id)
@@ -85,7 +85,7 @@ func TestLagIsMeasuredInRecordsAndTime(t *testing.T) {
 	want := []measured{
 		{0, true, 3, 50 * time.Second}, // in the middle of a batch
 		{1, true, 0, 0},
-		{2, true, -1, -1}, // beyond the end: the log was cut
+		{2, true, -1, -1}, // beyond the end: the log was truncated
 	}
 	if d := cmp.Diff(want, r.lag("g")); d != "" {
 		t.Error(d)
@@ -103,8 +103,8 @@ func TestLagIsMeasuredInRecordsAndTime(t *testing.T) {
 	}
 }
 
-// Offsets below the log start count from where they are, as all of Kafka's tools have it; their age is that of the oldest
-// record that is left.
+// As in Kafka's tools, the lag of an offset below the log start offset is counted from that offset.
+// The time lag is the age of the oldest remaining record.
 func TestLagOfOffsetBelowLogStart(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	now := r.wall.Load()
@@ -123,7 +123,8 @@ func TestLagOfOffsetBelowLogStart(t *testing.T) {
 	}
 }
 
-// A deleted topic is not known; a partition that another broker leads is measured there.
+// The lag in a deleted topic is unknown. The lag in a partition that another broker leads is
+// measured on that broker.
 func TestLagOfPartitionsLedByOtherBrokers(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID(t)}})

@@ -164,7 +164,7 @@ func (l *loader) batch(b batch.Batch) error {
 		rec, err := group.DecodeRecord(r.Key, r.Value)
 		var unknown *group.UnknownTypeError
 		switch {
-		case errors.As(err, &unknown): // of a kind of group that is not served
+		case errors.As(err, &unknown): // a record of a group type that is not served
 		case err != nil:
 			l.corrupt++
 		case l.keep != nil && !l.keep(rec):
@@ -180,7 +180,7 @@ func (l *loader) batch(b batch.Batch) error {
 // replayTxnMarker applies or discards the pending offsets of a transaction.
 func (l *loader) replayTxnMarker(b batch.Batch) error {
 	kind, _, err := batch.ParseControl(b)
-	if !kind.EndsTxn() { // damaged, or emptied by compaction
+	if !kind.EndsTxn() { // corrupt, or emptied by compaction
 		return err
 	}
 	for _, g := range l.open[b.ProducerID()] {

@@ -7,13 +7,13 @@ import (
 )
 
 // An offset commit can be synced to disk while the records below that offset are not. After a power
-// failure, new records take the offsets of the lost ones, and the group would skip them. A client
-// that commits a leader epoch detects that by itself (KIP-320). For other clients the coordinator
-// records the epoch, if this broker has a replica in which to look it up, and later moves the
-// offset back to where the lost records began.
+// loss, new records reuse the offsets of the lost ones, and the group would skip them. A client
+// that commits a leader epoch detects this truncation on its own (KIP-320). For other clients the
+// coordinator records the epoch, if this broker has a replica in which to look it up, and later
+// moves the offset back to where the lost records began.
 
-// fillUnseenEpochs fills in UnseenEpoch where the client's leader epoch does not tell it. Some
-// clients send none, and some always send 0.
+// fillUnseenEpochs sets UnseenEpoch where it cannot be derived from the client's leader epoch. Some
+// clients send no epoch, and some always send 0.
 func (c *Coordinator) fillUnseenEpochs(offsets []group.CommitOffset) {
 	im := c.set.Image()
 	for i := range offsets {
@@ -38,11 +38,12 @@ func (c *Coordinator) fillUnseenEpochs(offsets []group.CommitOffset) {
 	}
 }
 
-// UnseenEpochOf returns a leader epoch from which on a group has read no record, or 0 if that is unknown.
+// UnseenEpochOf returns a leader epoch such that the group has read no record of that epoch or a
+// later one. It returns 0 if that is unknown.
 func UnseenEpochOf(o *group.Offset) int32 { return max(o.UnseenEpoch, o.LeaderEpoch+1) }
 
-// ResumeOffset returns the offset at which a group goes on in a partition: the committed one, unless records
-// below it were lost. It may read from the disk, so do not call it from View.
+// ResumeOffset returns the offset at which a group continues in a partition: the committed offset,
+// unless records below it were lost. It may read from the disk, so do not call it from View.
 func (c *Coordinator) ResumeOffset(partition int32, o *group.Offset) int64 {
 	if o.UnseenEpoch == 0 {
 		return o.Offset

@@ -60,8 +60,8 @@ func (c *Coordinator) followMetadata(ctx context.Context, wg *sync.WaitGroup) er
 	}
 }
 
-// nextImage waits for the next image. It times out while a partition lacks its log, because a log
-// that could not be opened on a full or stalled disk is opened later, without a change of the
+// nextImage waits for the next metadata image. It times out while a partition has no log, because a
+// log that could not be opened on a full or stalled disk is opened later, without a change of the
 // image.
 func (c *Coordinator) nextImage(ctx context.Context, sub replica.Subscription, t *metadata.Topic) (*metadata.Image, metadata.Delta, error) {
 	if c.isMissingLog(t) {
@@ -126,9 +126,10 @@ func (c *Coordinator) reconcileShards(ctx context.Context, wg *sync.WaitGroup, t
 	}
 }
 
-// OffsetBelongsTo reports whether an offset was committed for the topic now, and not for a deleted topic of
-// the same name. now is nil if no topic has that name. The check is needed because the offsets of a
-// deleted topic are dropped only after they have been saved, and not at all after a failover.
+// OffsetBelongsTo reports whether an offset was committed for the topic now, and not for a deleted
+// topic of the same name. now is nil if no topic has that name. The check is needed because the
+// offsets of a deleted topic are dropped only after they have been saved, and not at all after a
+// failover.
 func OffsetBelongsTo(now *metadata.Topic, o *group.Offset) bool {
 	return o.BelongsTo(now)
 }

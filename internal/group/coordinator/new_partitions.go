@@ -14,8 +14,8 @@ import (
 // fetchTimeout is the longest time for which an OffsetFetch waits for other brokers.
 const fetchTimeout = 2 * time.Second
 
-// syncPartitionCounts lets each group catch up with the metadata. grown has the topics that have just got
-// more partitions.
+// syncPartitionCounts brings the partition counts of each group up to date with the metadata. grown
+// lists the topics to which partitions have just been added.
 func (s *shard) syncPartitionCounts(grown []*metadata.Topic) {
 	if s == nil || s.c.groups.Image == nil {
 		return
@@ -28,7 +28,8 @@ func (s *shard) syncPartitionCounts(grown []*metadata.Topic) {
 	})
 }
 
-// SyncImage waits until this broker knows every partition that a client can have heard of.
+// SyncImage waits until this broker's metadata includes every partition that a client can know
+// about.
 func (c *Coordinator) SyncImage(ctx context.Context) error {
 	if c.sync == nil {
 		return nil
@@ -41,9 +42,10 @@ func (c *Coordinator) SyncImage(ctx context.Context) error {
 	return nil
 }
 
-// LogStarts returns where a consumer begins in new partitions. Below the log start it would be out
-// of range, and might jump to the end. Where no leader answers, the local replica counts, or 0: an
-// error would also keep the consumer from its other partitions.
+// LogStarts returns the offsets at which a consumer starts in new partitions. Below the log start
+// offset, it would be out of range and might jump to the end. If a leader does not respond, the
+// local replica's log start offset is used, or 0, because an error would also block the consumer's
+// other partitions.
 func (c *Coordinator) LogStarts(ctx context.Context, offsets map[group.TopicPartition]group.Offset,
 ) map[group.TopicPartition]int64 {
 	var lags []Lag

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// largeGroup is the members of one group.
+// largeGroup simulates the members of one group.
 type largeGroup struct {
 	r          *fixture
 	id         string
@@ -22,7 +22,7 @@ type largeGroup struct {
 	leader     string
 }
 
-// call asks without a deadline of its own and hands the answer on.
+// call sends a request without a deadline of its own, and returns the result.
 func (c *largeGroup) call(q group.Request) callResult {
 	out := make(chan callResult, 1)
 	c.r.Call(c.id, q, func(a group.Response, err error) { out <- callResult{a, err} })
@@ -53,7 +53,7 @@ func (c *largeGroup) joinAll(n int) error {
 	return nil
 }
 
-// sync has every member ask for its assignment, which the leader brings.
+// sync sends every member's SyncGroup request. The leader's request carries the assignments.
 func (c *largeGroup) sync() error {
 	results := make(chan callResult, len(c.members))
 	for _, m := range c.members {
@@ -94,11 +94,12 @@ func (c *largeGroup) commit(offset int64) error {
 	return a.err
 }
 
-// manyGroups is for a look at the full size: go test ./internal/group/coordinator -run ManyLarge -groups 200.
+// manyGroups allows a run at full size: go test ./internal/group/coordinator -run ManyLarge -groups 200.
 var manyGroups = flag.Int("groups", 30, "groups of TestManyLargeGroupsStayStable")
 
-// TestManyLargeGroupsStayStable has many groups of 1,000 members join, beat and commit on one broker: nobody is expelled, no
-// group goes through a round that no member asked for, and one member that leaves moves its own group only.
+// TestManyLargeGroupsStayStable has many groups of 1,000 members join, send heartbeats and commit
+// on one broker. No member is removed, no group rebalances without a cause, and a member that
+// leaves rebalances only its own group.
 func TestManyLargeGroupsStayStable(t *testing.T) {
 	testkit.Slow(t)
 	groups, members := *manyGroups, 1000
@@ -113,7 +114,7 @@ func TestManyLargeGroupsStayStable(t *testing.T) {
 	for i := range all {
 		all[i] = &largeGroup{r: r, id: fmt.Sprint("crowd-", i)}
 	}
-	// Every group is one goroutine; its members are calls that wait.
+	// Each group runs on one goroutine, and its members are pending calls.
 	each := func(what string, do func(c *largeGroup) error) {
 		t.Helper()
 		began := time.Now()

@@ -24,7 +24,8 @@ func NewSettings(self metadata.BrokerID, static map[string]string) *Settings {
 	return &Settings{broker: metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(self))}, static: static}
 }
 
-// ForGroup returns the settings in force for a group, which need not exist. The result must not be changed.
+// ForGroup returns the settings in effect for a group, which need not exist. The result must not be
+// modified.
 func (s *Settings) ForGroup(im *metadata.Image, id string) *config.GroupConfig {
 	own := im.Configs(metadata.Resource{Type: metadata.ResourceGroup, Name: id})
 	if len(own) == 0 {

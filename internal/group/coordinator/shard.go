@@ -17,9 +17,11 @@ import (
 // shard holds the groups of one __consumer_offsets partition for one leader epoch.
 //
 // Invariants:
-//  1. it answers only while the partition is led by this broker in the shard's epoch, is confirmed, and is loaded.
-//  2. records are appended in the order in which they were decided, and applied in the order in which they were appended.
-//  3. what a group shows (offsets, members in the log) is below the high watermark.
+//  1. It serves requests only while this broker leads the partition in the shard's epoch, the
+//     leadership is confirmed, and the partition is loaded.
+//  2. Records are appended in the order in which they were decided, and applied in the order in
+//     which they were appended.
+//  3. The state that a group exposes (offsets, and members in the log) is below the high watermark.
 type shard struct {
 	c      *Coordinator
 	part   *replica.Partition
@@ -33,8 +35,8 @@ type shard struct {
 		phase    shardPhase
 		groups   map[string]*groupEntry
 		due      deadlineHeap
-		calls    map[group.Ticket]ReplyFunc // not answered
-		tickets  group.Ticket               // the last one given
+		calls    map[group.Ticket]ReplyFunc // waiting for a reply
+		tickets  group.Ticket               // the last ticket issued
 		queue    []write                    // decided, not appended
 		flushing bool                       // some goroutine appends the queue
 		inFlight []write                    // appended but not committed, by end offset
@@ -86,7 +88,7 @@ func newShard(c *Coordinator, p *replica.Partition, epoch metadata.LeaderEpoch) 
 	return s
 }
 
-// outbox collects answers under the lock, to be delivered after unlocking.
+// outbox collects replies under the lock, to be delivered after unlocking.
 type outbox []outgoingReply
 
 type outgoingReply struct {
@@ -106,8 +108,8 @@ func (o outbox) send() {
 // lock, so call it without the shard's.
 func (s *shard) leadershipConfirmed() bool { return s.part.Confirmed() }
 
-// readyLocked returns an error while the shard cannot serve requests. It notices a new leader or
-// leader epoch of the partition even before the shard is told.
+// readyLocked returns an error while the shard cannot serve requests. It detects a new leader or
+// leader epoch of the partition even before the shard is notified.
 func (s *shard) readyLocked() error {
 	leader, epoch := s.part.Leader()
 	switch {
@@ -119,7 +121,8 @@ func (s *shard) readyLocked() error {
 	return nil
 }
 
-// call lets a group decide on a request. guard is set only for an offset commit in a transaction.
+// call passes a request to a group and carries out its decision. guard is set only for an offset
+// commit in a transaction.
 func (s *shard) call(id string, r group.Request, guard *producer.TxnGuard, done ReplyFunc) error {
 	now := s.c.now()
 	s.mu.Lock()
@@ -204,7 +207,7 @@ func (s *shard) addLocked(g *group.Group) *groupEntry {
 	return e
 }
 
-// applyDecisionLocked carries out a group's decision: it puts the answers into the outbox and
+// applyDecisionLocked carries out a group's decision: it puts the replies into the outbox and
 // queues the records for writing. It drops a group that has no state left.
 func (s *shard) applyDecisionLocked(out outbox, e *groupEntry, d group.Decision) outbox {
 	for _, r := range d.Replies {
@@ -240,7 +243,7 @@ func (s *shard) queueLocked(e *groupEntry, d group.Decision) {
 
 func (s *shard) replyLocked(out outbox, r group.Reply) outbox {
 	done := s.mu.calls[r.Ticket]
-	if done == nil { // the shard itself asked
+	if done == nil { // the shard itself made the request
 		return out
 	}
 	delete(s.mu.calls, r.Ticket)

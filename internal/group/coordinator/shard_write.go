@@ -41,7 +41,7 @@ func (s *shard) append(ws []write) []write {
 	}
 	next, ahead := ws, s.leadingTombstones(ws[0].records)
 	if len(ahead) > 0 {
-		next = []write{{of: ws[0].of, records: ahead}} // without an id: they are applied, and answer nobody
+		next = []write{{of: ws[0].of, records: ahead}} // without an id: they are applied, but no call waits for them
 	}
 	b, n, records, err := s.buildBatch(next)
 	if err != nil {
@@ -63,10 +63,10 @@ func (s *shard) append(ws []write) []write {
 	return ws[n:]
 }
 
-// leadingTombstones returns the tombstones of offsets that go ahead in a batch of their own, if a
-// decision does not fit into a usual one. A group gathers offsets in any number of commits, so no
-// limit would be enough for deleting them. A deletion that is cut short leaves a group with fewer
-// offsets, and is not acknowledged.
+// leadingTombstones returns the offset tombstones to write first, in a batch of their own, if a
+// decision does not fit into a batch of the usual size. A group accumulates offsets over any number
+// of commits, so no size limit would be enough to delete them all in one batch. An interrupted
+// deletion leaves a group with fewer offsets, and is not acknowledged.
 func (s *shard) leadingTombstones(rs []group.Record) []group.Record {
 	room, _ := s.part.GroupBatchBytes()
 	room -= batch.HeaderSize
@@ -99,7 +99,7 @@ func (s *shard) trackAppended(ws []write, a replica.Appended) {
 		s.updateDeadlineLocked()
 	}
 	s.mu.Unlock()
-	if !active { // groups were answered when the shard was closed
+	if !active { // the groups' calls failed when the shard was closed
 		completeMarkers(ws, ErrNotCoordinator)
 	}
 	if a.Committed {
@@ -111,11 +111,11 @@ func (s *shard) trackAppended(ws []write, a replica.Appended) {
 	s.part.AwaitCommit(&w.CommitWait)
 }
 
-// buildBatch builds a batch from the writes ws. If even the first write does not fit, it alone is
-// refused with a *batch.TooLargeError. A transactional write gets a batch of its own.
+// buildBatch builds a batch from the writes ws. If even the first write does not fit, only that
+// write is rejected, with a *batch.TooLargeError. A transactional write gets a batch of its own.
 func (s *shard) buildBatch(ws []write) (b batch.Batch, taken, records int, err error) {
 	usual, limit := s.part.GroupBatchBytes()
-	if size := sizeOf(ws[0].records); size > maxRecordBytes { // compressed it might fit, and never load
+	if size := sizeOf(ws[0].records); size > maxRecordBytes { // it might fit when compressed, but could never be loaded
 		return nil, 1, 0, &batch.TooLargeError{Size: size, Max: min(limit, maxRecordBytes)}
 	}
 	now := s.c.wall().UnixMilli()
@@ -153,7 +153,7 @@ func (s *shard) buildBatch(ws []write) (b batch.Batch, taken, records int, err e
 	return b, taken, records, nil
 }
 
-// sizeOf is an upper bound of what records take in a batch.
+// sizeOf returns an upper bound of the size of records in a batch.
 func sizeOf(rs []group.Record) int {
 	n := 0
 	for _, r := range rs {
@@ -182,11 +182,11 @@ func sizeOf(rs []group.Record) int {
 	return n
 }
 
-// rejectWrites tells the groups that the log rejected the writes ws. It returns the queued writes
-// rest without those that depend on a rejected write.
+// rejectWrites notifies the groups that the log rejected the writes ws. It returns rest, the
+// remaining queued writes, without those that depend on a rejected write.
 func (s *shard) rejectWrites(ws, rest []write, err error) []write {
 	if errors.As(err, new(*batch.TooLargeError)) || errors.As(err, new(*commitlog.SegmentTooSmallError)) {
-		s.c.failures.Report(s.part.GroupWriteTask(ws[0].of.ID()), err) // other causes are the partition's
+		s.c.failures.Report(s.part.GroupWriteTask(ws[0].of.ID()), err) // the partition reports other causes
 	}
 	err = toCoordinatorError(err)
 	now := s.c.now()
@@ -243,14 +243,15 @@ func (w *commitWait) Committed(_ *replica.CommitWait, err error) {
 		w.shard.close(toCoordinatorError(err))
 		return
 	}
-	// After a lapse the records may still be committed in this epoch, and must then be applied. So
-	// only the callers are sent away. If the epoch has ended, the second wait fails at once.
+	// After the leadership has lapsed, the records may still be committed in this epoch, and must
+	// then be applied. So only the callers fail, and the shard keeps waiting. If the epoch has
+	// ended, the second wait fails immediately.
 	w.shard.failCallers(toCoordinatorError(err))
 	w.FailOnExpiredLeadership = false
 	w.shard.part.AwaitCommit(&w.CommitWait)
 }
 
-// failCallers answers the callers of all writes in flight.
+// failCallers fails the callers of all writes in flight.
 func (s *shard) failCallers(err error) {
 	now := s.c.now()
 	s.mu.Lock()

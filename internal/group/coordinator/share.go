@@ -58,9 +58,9 @@ func asShareGroup(g *group.Group) *share.Group {
 	return s
 }
 
-// ShareLags returns the start offsets of a share group, not yet measured. It leaves out partitions that have none.
-// Partitions that were added, or were offline when it began, get theirs first. So their records count
-// although the group has no members.
+// ShareLags returns the start offsets of a share group, with the lag not yet measured. It leaves
+// out partitions without a start offset. Partitions that were added, or were offline when the group
+// started, are first given one, so that their records count even if the group has no members.
 func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []share.PartitionOffset) (lags []Lag, err error) {
 	// Viewing an imported share group must not create __share_group_state.
 	if _, ok := c.set.Image().Topic(metadata.ShareStateTopic); !ok {
@@ -78,7 +78,8 @@ func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []sha
 	return lags, err
 }
 
-// storedShareLags also reports whether a partition has a leader again that had none when the group began.
+// storedShareLags reads the stored start offsets. It also reports whether a partition that had no
+// leader when the group started has one again.
 func (c *Coordinator) storedShareLags(ctx context.Context, id string, partitions []share.PartitionOffset,
 ) (lags []Lag, undecided bool, _ error) {
 	ops := make([]share.Op, len(partitions))
@@ -104,8 +105,9 @@ func (c *Coordinator) storedShareLags(ctx context.Context, id string, partitions
 	return lags, undecided, nil
 }
 
-// AddedPartitions returns the partitions after a group's last one in each topic. A copy gets its start
-// offsets from its mirror or restore instead.
+// AddedPartitions returns, for each topic, the partitions above the highest one that the group
+// knows. It leaves out partitions that are ingesting, because their mirror or restore provides the
+// start offsets.
 func (c *Coordinator) AddedPartitions(sorted []share.PartitionOffset) (added []share.PartitionOffset) {
 	if !c.conf.NewPartitionsFromStart {
 		return nil
@@ -125,14 +127,15 @@ func (c *Coordinator) AddedPartitions(sorted []share.PartitionOffset) (added []s
 	return added
 }
 
-// ShareQueues asks the queues of this broker; see delivery.Service.
+// ShareQueues gives access to the share partitions that this broker leads; see delivery.Service.
 type ShareQueues interface {
 	Backlog(key share.Key, stored kctlmsg.LagQuery, logEnd int64) share.Backlog
 	FirstOffset(part *replica.Partition, group string, unseen int32) (offset int64, found bool)
 }
 
-// ChooseShareStartOffsets applies share.auto.offset.reset to the New operations that have no start offset.
-// It returns an error if a partition stays without one because its leader does not answer.
+// ChooseShareStartOffsets applies share.auto.offset.reset to the operations that are marked New and
+// have no start offset. It returns an error if a partition remains without one because its leader
+// does not respond.
 func (c *Coordinator) ChooseShareStartOffsets(ctx context.Context, ops []share.Op) (err error) {
 	var lags []Lag
 	var asked []*share.Op
@@ -170,8 +173,8 @@ func (c *Coordinator) ChooseShareStartOffsets(ctx context.Context, ops []share.O
 	return err
 }
 
-// skipRetries lets the search for a share group's next record begin after its retries, and returns
-// what waits. It returns nil for other groups.
+// skipRetries makes the search for a share group's next record begin after the records that are
+// being retried, and returns the counts of waiting records. It returns nil for other groups.
 func (c *Coordinator) skipRetries(p LagQuery, at *lag.Position) *kctlmsg.DeferredRecords {
 	t, ok := c.set.Image().Topic(p.Topic)
 	if !ok || p.ShareGroup == "" || c.queues == nil {

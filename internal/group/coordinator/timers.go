@@ -98,7 +98,7 @@ func (s *shard) timeOutWritesLocked(now group.Now, out outbox) outbox {
 	return s.failWritesLocked(out, now, now.Mono-s.c.conf.CommitTimeout, err)
 }
 
-// failWritesLocked fails the callers of the writes that were appended at the time until or before.
+// failWritesLocked fails the callers of the writes that were appended at or before the time until.
 func (s *shard) failWritesLocked(out outbox, now group.Now, until time.Duration, err error) outbox {
 	for i := range s.mu.inFlight {
 		w := &s.mu.inFlight[i]

@@ -14,8 +14,9 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Transactional offsets are written in batches with the producer's id, and stay pending in their groups until the marker.
-// The transaction coordinator writes the marker through WriteMarker, because the shard must see it in log order.
+// Transactional offsets are written in batches with the producer's id, and stay pending in their
+// groups until the marker. The transaction coordinator writes the marker through WriteTxnMarker,
+// because the shard must see it in log order.
 
 // txnWrite is the transactional part of a write.
 type txnWrite struct {
@@ -50,7 +51,7 @@ func (p pendingGroups) take(producer int64) []*groupEntry {
 	return list
 }
 
-// TopicID is the id of the topic that groups are kept in; zero while it does not exist.
+// TopicID returns the id of __consumer_offsets, or zero while the topic does not exist.
 func (c *Coordinator) TopicID() uuid.UUID {
 	t, ok := c.set.Image().Topic(Topic)
 	if !ok {
@@ -99,8 +100,9 @@ func (c *Coordinator) CallInTxn(id string, r *group.TxnCommit, guard producer.Tx
 	}
 }
 
-// WriteMarker writes the marker that ends a producer's transaction in a partition which this broker leads. done is called once,
-// with nil after the marker is committed and the pending offsets are applied or discarded. Like Done it must not block.
+// WriteTxnMarker writes the marker that ends a producer's transaction in a partition which this
+// broker leads. done is called once, with nil after the marker is committed and the pending offsets
+// are applied or discarded. Like a ReplyFunc, it must not block.
 func (c *Coordinator) WriteMarker(partition int32, b batch.Batch, o replica.MarkerOptions, done func(error)) {
 	shards := *c.shards.Load()
 	if int(partition) >= len(shards) || shards[partition] == nil {

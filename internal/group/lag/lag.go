@@ -1,34 +1,37 @@
-// Package lag decides what a group has yet to read of a partition.
+// Package lag computes a group's consumer lag in a partition, and detects stalled groups.
 //
-// The difference of two offsets does not tell: between them may lie transaction markers, aborted
-// records, gaps from compaction, and records that were deleted. So Position.Scan finds the next
-// record that the group would be given, and every figure and verdict follows from that. A leader
-// gives it the batches of its log, and kctl those that it fetches from any Kafka-compatible broker.
+// The difference between two offsets is not enough, because the range between them may contain
+// transaction markers, aborted records, gaps left by compaction, and deleted records. So
+// Position.Scan finds the next record that the group would receive, and every value and diagnosis
+// is derived from that. A partition's leader passes it the batches of its log, and kctl passes the
+// batches that it fetches from any Kafka-compatible broker.
 //
-// No broker knows the isolation level of a group. Aborted records never count, because nobody has
-// to process them. The records of an open transaction do count.
+// A broker does not know the isolation level of a group. Aborted records never count, because no
+// consumer has to process them. The records of an open transaction do count.
 //
-// Records that a share group's settings make wait are unread, so the group has not caught up. But
-// they are not due, and only what is due has a time lag or raises an alarm.
+// Records that wait for a share group's retry backoff or delivery delay are unread, so the group
+// has not caught up. But they are not due yet, and only records that are due have a time lag or
+// raise an alert.
 package lag
 
 import "github.com/karstlog/karst/protocol/kctlmsg"
 
-// Unknown stands for an offset, a time or a figure that is not known.
+// Unknown represents an offset, a time or a count that is not known.
 const Unknown = -1
 
-// Position is where a group stands in a partition.
+// Position is a group's position in a partition, relative to the log.
 type Position struct {
 	Committed  int64      // Unknown: none, so the group counts from Start
 	Start, End int64      // the log start and the high watermark, read after Committed
 	Done       int64      // records after Committed that a share group has finished out of order
-	Next       NextRecord // leaves out the Retries of a share group
+	Next       NextRecord // excludes the Retries of a share group
 	Queue      ShareQueue
 }
 
 // NextRecord is the result of the search for a group's next record.
 type NextRecord struct {
-	// Offset is that of the record, if it was Found. In any case, the group gets nothing below it.
+	// Offset is the record's offset if Found is true. In any case, the group receives no record
+	// below it.
 	Offset              int64
 	Found               bool
 	Timestamp, Producer int64 // of the record; Unknown if it has none, or was not Found
@@ -43,11 +46,11 @@ func At(committed, start, end int64) Position {
 	}
 }
 
-// BeyondLogEnd reports whether the log ends below the committed offset, as after it has lost records.
-// The group may then have read any part of the log, so its lag is Unknown.
+// BeyondLogEnd reports whether the committed offset is above the end of the log, as after the log
+// has lost records. The group may then have read any part of the log, so its lag is Unknown.
 func (p Position) BeyondLogEnd() bool { return p.Committed > p.End }
 
-// OffsetLag is the lag as Kafka's tools show it: the difference of two offsets.
+// OffsetLag returns the lag as Kafka's tools show it: the difference between two offsets.
 func (p Position) OffsetLag() int64 {
 	from := p.Committed
 	if from < 0 {
@@ -59,8 +62,8 @@ func (p Position) OffsetLag() int64 {
 	return max(0, p.End-from-p.Done)
 }
 
-// Unread counts the offsets from the next record on, and the retries. It is 0 if the group would be
-// given nothing.
+// Unread counts the offsets from the next record on, plus the records that are being retried. It is
+// 0 if the group would receive nothing.
 func (p Position) Unread() int64 {
 	return min(p.OffsetLag(), max(0, p.End-p.Next.Offset)+p.Queue.Retries)
 }
@@ -74,8 +77,9 @@ func (p Position) Waiting() int64 {
 func (p Position) NextIsDue() bool { return p.Next.Offset < p.End-p.Queue.Delayed }
 
 // Lost counts the offsets that were deleted before the group read them. Most clients commit the
-// offset after their last record, which is that of its transaction's marker. So a single deleted
-// offset is no loss. What a share group's leader counts is in GivenUp instead.
+// offset after their last record, which is the offset of its transaction's marker. So a single
+// deleted offset does not count as a loss. If a share group's leader counts the losses, they are in
+// Discarded instead.
 func (p Position) Lost() int64 {
 	if p.Queue.Counting || p.Queue.Counted != nil {
 		return 0
@@ -86,11 +90,12 @@ func (p Position) Lost() int64 {
 	return 0
 }
 
-// Behind counts the records that the group has not had, unread or lost. At 0 it has caught up.
+// Behind counts the records that the group has not received, whether unread or lost. At 0 the group
+// has caught up.
 func (p Position) Behind() int64 { return min(p.OffsetLag(), p.Unread()+p.Lost()) }
 
-// TimeLagMs is the time lag: for how long a record has been due, or 0 if none is. Without waits, that
-// is the age of the next record.
+// TimeLagMs returns the time lag: how long the oldest record has been due, or 0 if none is due.
+// Without a retry backoff or a delivery delay, that is the age of the next record.
 func (p Position) TimeLagMs(nowMs int64) int64 {
 	switch unread := p.Unread(); {
 	case unread == 0 || unread == Unknown:
@@ -112,7 +117,7 @@ func CountsInTimeLag(hasOffset bool, members, offsetsInTopic int) bool {
 	return hasOffset || members == 0 || offsetsInTopic == 0
 }
 
-// AddTo counts the position in a group's progress, from which its diagnosis is made. filling says
+// AddTo adds the position to a group's progress, on which its diagnosis is based. filling indicates
 // that the records below the committed offset are known to be on their way into the log.
 func (p Position) AddTo(t *kctlmsg.TopicProgress, partition int32, nowMs int64, filling bool) {
 	p.addQueueTo(&t.Queue, partition, nowMs)
@@ -131,14 +136,14 @@ func (p Position) AddTo(t *kctlmsg.TopicProgress, partition int32, nowMs int64, 
 	}
 }
 
-// Total combines the figures of several partitions. If some are Unknown, the result of the others
-// still counts as a lower bound, unless it is 0, which would read as "caught up".
+// Total aggregates the values of several partitions. If some are Unknown, the result of the others
+// is still returned as a lower bound, unless it is 0, which would look like "caught up".
 type Total struct {
 	sum, most      int64
 	known, unknown bool
 }
 
-// Add takes the figure of one partition.
+// Add adds the value of one partition.
 func (t *Total) Add(value int64) {
 	if value < 0 {
 		t.unknown = true
@@ -147,13 +152,13 @@ func (t *Total) Add(value int64) {
 	}
 }
 
-// Sum is the sum of the figures, or Unknown.
+// Sum returns the sum of the values, or Unknown.
 func (t Total) Sum() int64 { return t.unlessUnknown(t.sum) }
 
-// Max is the largest figure, or Unknown.
+// Max returns the largest value, or Unknown.
 func (t Total) Max() int64 { return t.unlessUnknown(t.most) }
 
-// Partial reports whether a figure was Unknown.
+// Partial reports whether a value was Unknown.
 func (t Total) Partial() bool { return t.unknown }
 
 func (t Total) unlessUnknown(n int64) int64 {

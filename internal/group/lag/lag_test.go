@@ -28,8 +28,7 @@ func marker(offset int64) batch.Batch {
 	return b
 }
 
-// Lag follows from the next record that a group would be given, and every surface has the same
-// verdict.
+// Lag is derived from the next record that a group would receive, and all views of the lag agree.
 func TestNextRecord(t *testing.T) {
 	const now, good, aborts = 100, 1, 2
 	three := records(0, good, 10, 15, 30)

@@ -14,8 +14,8 @@ const SearchBytes = 16 << 20
 func (p Position) Searching() bool { return !p.Next.Found && p.Unread() > 0 && p.Next.Offset < p.End }
 
 // Scan looks for the next record in the batches that a read from p.Next.Offset has returned, and
-// reports whether it got any further. The last batch may be cut off. aborted is asked about each
-// batch in order, but not about a marker that is cut off.
+// reports whether the search advanced. The last batch may be truncated. aborted is called for each
+// batch in order, except for a truncated marker.
 func (p *Position) Scan(batches []byte, aborted func(batch.Batch) bool) bool {
 	before := p.Next
 	for p.Searching() && len(batches) > 0 {
@@ -44,7 +44,7 @@ func (n *NextRecord) visit(b batch.Batch, aborted bool) bool {
 	if len(b) == b.Size() && n.visitRecords(b) {
 		return true
 	}
-	if b.RecordCount() <= b.LastOffsetDelta() { // only the records tell which ones compaction has left
+	if b.RecordCount() <= b.LastOffsetDelta() { // only the records show which ones compaction has kept
 		return false
 	}
 	offset := max(n.Offset, b.BaseOffset())

@@ -5,11 +5,11 @@ import "github.com/karstlog/karst/protocol/kctlmsg"
 // ShareQueue is the part of a Position that only a share group has.
 type ShareQueue struct {
 	kctlmsg.DeferredRecords
-	Known     bool                     // the partition's leader reports Waits and counts GivenUp
+	Known     bool                     // the partition's leader reports Waits and counts discarded records
 	Discarded kctlmsg.DiscardedRecords // as stored; see Position.Discarded
 }
 
-// NewShareQueue returns the Queue for a leader's report, which may be nil.
+// NewShareQueue returns the ShareQueue for a leader's report, which may be nil.
 func NewShareQueue(waits *kctlmsg.DeferredRecords) ShareQueue {
 	if waits == nil {
 		return ShareQueue{}
@@ -17,7 +17,8 @@ func NewShareQueue(waits *kctlmsg.DeferredRecords) ShareQueue {
 	return ShareQueue{DeferredRecords: *waits, Known: true}
 }
 
-// Discarded returns a share group's counts, with the deleted records that its leader has yet to count.
+// Discarded returns a share group's counts of discarded records, including the deleted records that
+// its leader has not counted yet.
 func (p Position) Discarded(nowMs int64) kctlmsg.DiscardedRecords {
 	g := p.Queue.Discarded
 	if p.Queue.Counted != nil {
@@ -29,7 +30,8 @@ func (p Position) Discarded(nowMs int64) kctlmsg.DiscardedRecords {
 	return g
 }
 
-// uncounted is an upper bound: it takes the records that are Done to be in the log, if they fit.
+// uncounted returns an upper bound of the deleted records that the leader has not counted yet. It
+// assumes that the Done records are still in the log, if they fit.
 func (p Position) uncounted() int64 {
 	if !p.Queue.Counting || p.Committed < 0 {
 		return 0

@@ -12,26 +12,31 @@ import (
 // come and go do not interrupt it.
 
 const (
-	// minStallThreshold outlasts a deployment, and still lets a message arrive within five minutes.
+	// minStallThreshold is longer than a deployment, and still lets an alert arrive within five
+	// minutes.
 	minStallThreshold = 150 * time.Second
-	// initialStallThreshold is for a group whose habits are unknown.
+	// initialStallThreshold applies to a group whose typical commit delay is not known yet.
 	initialStallThreshold = 10 * time.Minute
-	// stallFactor is the factor by which a wait must exceed the usual one.
+	// stallFactor is the factor by which a wait must exceed the typical commit delay.
 	stallFactor = 2
-	// lateArrivalGrace is how long the producers of a finished test may outlast its consumers.
+	// lateArrivalGrace is how long the producers of a finished test may keep running after its
+	// consumers have stopped.
 	lateArrivalGrace = time.Minute
-	// minRoundDuration keeps frequent measurements from wearing a habit down.
+	// minRoundDuration keeps frequent measurements from decaying the typical commit delay too
+	// quickly.
 	minRoundDuration = 25 * time.Second
-	// minRounds is the number of rounds that make a habit.
+	// minRounds is the number of rounds after which the typical commit delay counts as known.
 	minRounds = 2
 )
 
-// UnusualDelayMs is the wait from which running consumers are late by what is known of them so far.
+// UnusualDelayMs returns the wait from which running consumers count as late, based on the typical
+// commit delay observed so far.
 func UnusualDelayMs(h kctlmsg.TypicalCommitDelay) int64 {
 	return max(minStallThreshold.Milliseconds(), stallFactor*h.WaitMs)
 }
 
-// StallThresholdMs is how long records may wait for running consumers without a warning.
+// StallThresholdMs returns how long records may wait for running consumers before the group counts
+// as stalled.
 func StallThresholdMs(h kctlmsg.TypicalCommitDelay) int64 {
 	if h.Rounds < minRounds {
 		return max(initialStallThreshold.Milliseconds(), UnusualDelayMs(h))
@@ -39,7 +44,8 @@ func StallThresholdMs(h kctlmsg.TypicalCommitDelay) int64 {
 	return UnusualDelayMs(h)
 }
 
-// WaitingSinceMs is when the longest present wait in a topic began, or p.AtMs if nothing waits.
+// WaitingSinceMs returns when the longest current wait in a topic began, or p.AtMs if no record is
+// waiting.
 func WaitingSinceMs(p *kctlmsg.GroupProgress, t *kctlmsg.TopicProgress) int64 {
 	if t.Lag == t.Uncommitted || p.Members > 0 && !t.Subscribed {
 		return p.AtMs
@@ -62,7 +68,8 @@ func Stalled(p *kctlmsg.GroupProgress, t *kctlmsg.TopicProgress) bool {
 		return !p.Replaced
 	}
 	a, since := p.Activity, WaitingSinceMs(p, t)
-	// The consumers have had their turn if they run, or have come and gone without any progress.
+	// The consumers have had a chance to process the records if they are running, or have started
+	// and stopped without any progress.
 	hadChance, goneMs := p.Members > 0, a.LastMs
 	if max(since, a.MovedMs) < a.BackMs {
 		hadChance, goneMs = true, since
@@ -78,15 +85,16 @@ func Stalled(p *kctlmsg.GroupProgress, t *kctlmsg.TopicProgress) bool {
 	return p.AtMs-since >= max(threshold, stallFactor*a.PauseMs) || hadChance && p.AtMs-max(since, a.BackMs) >= threshold
 }
 
-// StallUndecided reports whether a group has old records to read, and was not yet watched for long enough
-// to tell whether it is stalled. That is no end of an earlier warning.
+// StallUndecided reports whether a group has old records to read, but has not been observed for
+// long enough to determine whether it is stalled. That does not resolve an earlier warning.
 func StallUndecided(p *kctlmsg.GroupProgress) bool {
 	threshold := StallThresholdMs(p.Activity.Habit)
 	for i := range p.Topics {
 		t := &p.Topics[i]
 		waited := p.AtMs - WaitingSinceMs(p, t)
 		mayProgress := t.Subscribed && t.TimeLagMs >= threshold && (t.SpanMs == 0 || waited >= minRoundDuration.Milliseconds())
-		// Only its unknown habits excuse such a group, as after an upgrade from 0.6.0, which learns none.
+		// Such a group is not stalled only because its typical commit delay is unknown, as after an
+		// upgrade from 0.6.0, which does not measure it.
 		mayReturn := p.Members == 0 && p.Activity.ExpectedToReturn() && waited >= UnusualDelayMs(p.Activity.Habit) && waited < threshold
 		if (mayProgress || mayReturn) && !Stalled(p, t) {
 			return true
@@ -95,26 +103,28 @@ func StallUndecided(p *kctlmsg.GroupProgress) bool {
 	return false
 }
 
-// CommitDelayEstimator learns a group's Habit from successive measurements. A round ends when the group has made
-// progress, and all waits from before the round are over. So a quiet topic teaches nothing, and a
-// fast partition does not hide a slow one.
+// CommitDelayEstimator learns a group's typical commit delay from successive measurements, in
+// rounds. A round ends when the group has made progress, and all waits from before the round are
+// over. So an idle topic does not affect the estimate, and a fast partition does not hide a slow
+// one.
 type CommitDelayEstimator struct {
 	beganMs, longestMs int64
 	moved              bool
 }
 
-// Observe takes a measurement, and whether an offset has moved since the last one. It returns the
-// habit from now on. A long wait fades with each round, so that a busy consumer is soon watched as
-// closely as before its outage.
+// Observe adds a measurement, and returns the new typical commit delay. moved indicates that an
+// offset has changed since the last measurement. A long wait decays with each round, so that a busy
+// consumer is soon monitored as closely as before its outage.
 func (r *CommitDelayEstimator) Observe(p *kctlmsg.GroupProgress, moved bool) kctlmsg.TypicalCommitDelay {
 	a, since := p.Activity, p.AtMs
 	r.beganMs = min(cmp.Or(r.beganMs, p.AtMs), p.AtMs)
 	for i := range p.Topics {
 		t := &p.Topics[i]
-		// An unusual wait from before this coordinator may have been an outage of the cluster.
+		// An unusual wait that began before this coordinator took over may have been a cluster
+		// outage.
 		since = min(since, max(WaitingSinceMs(p, t), p.AtMs-max(t.WatchedMs, stallFactor*a.Habit.WaitMs)))
 	}
-	if p.Members > 0 || !a.Joined { // else it is a pause
+	if p.Members > 0 || !a.Joined { // otherwise the group is idle
 		r.longestMs = max(r.longestMs, p.AtMs-max(since, a.BackMs))
 	}
 	r.moved = r.moved || moved && a.UsedByConsumer()

@@ -7,8 +7,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Release 0.6.0 warns of a stopped group after two minutes, and knows no habits. Its warning must
-// not end during an upgrade, while the group is only given the time of a new one.
+// Release 0.6.0 warns about a stopped group after two minutes, and does not measure the typical
+// commit delay. Its warning must not resolve during an upgrade just because the group gets the
+// threshold of a new group.
 func TestStoppedGroupWithoutKnownCommitDelayIsUndecidedUntilStalled(t *testing.T) {
 	const nowMs = 100 * 3_600_000
 	for _, c := range []struct {

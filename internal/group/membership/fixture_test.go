@@ -18,7 +18,7 @@ const (
 	maxSize          = 3
 )
 
-// Record types of the toy group. They are those of a consumer group.
+// Record types of the fake group. They are those of a consumer group.
 const (
 	typeGroup       = 3
 	typeMember      = 5
@@ -31,7 +31,7 @@ var topic = uuid.UUID{1}
 
 type member = Member[uuid.UUID, struct{}]
 
-// fakeGroup is the smallest type of group: one topic, whose partitions go round the members.
+// fakeGroup is a minimal group type. It has one topic, whose partitions are assigned round-robin.
 type fakeGroup struct{ *Tracker[uuid.UUID, struct{}] }
 
 func (*fakeGroup) Subscriptions() []string { return nil }
@@ -87,7 +87,7 @@ func roundRobin(members []*member) func() []Partitions {
 	}
 }
 
-// fixture is a coordinator of one toy group, whose writes commit at once.
+// fixture is the coordinator of one fake group. Its writes are committed immediately.
 type fixture struct {
 	*fakeGroup
 	t        *testing.T
@@ -168,7 +168,8 @@ func (r *fixture) decide(c Caller, owned Partitions) group.Decision {
 	return r.g.Decide(r.now, 1, &group.MembershipRequest{Type: group.Consumer, Create: true, Body: heartbeat})
 }
 
-// heartbeat sends a heartbeat. want is the member's epoch, and its assignment if the answer has one.
+// heartbeat sends a heartbeat. want is the member's epoch, and its assignment if the response has
+// one.
 func (r *fixture) heartbeat(c Caller, owned Partitions, want string) {
 	r.t.Helper()
 	if got := r.run(r.decide(c, owned))[0]; got.Err != nil || got.Response != want {

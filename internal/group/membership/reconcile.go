@@ -10,24 +10,24 @@ import (
 	"github.com/karstlog/karst/internal/group/codec"
 )
 
-// MemberState says how far a member is from having its target assignment. The values are those of a
-// consumer group's records.
+// MemberState is a member's progress toward its target assignment. The values are those that a
+// consumer group's records store.
 type MemberState int8
 
-// The values of Progress.
+// The values of MemberState.
 const (
-	Stable               MemberState = iota // it has the target of its epoch
-	UnrevokedPartitions                     // it must give up partitions
-	UnreleasedPartitions                    // it waits for partitions that others hold
+	Stable               MemberState = iota // it has the target assignment of its epoch
+	UnrevokedPartitions                     // it must revoke partitions
+	UnreleasedPartitions                    // it waits for partitions that other members hold
 )
 
-// AssignmentPlanner copies the assignor's input from the members. The function that it returns runs outside the lock and returns the
-// targets in the order of the members.
+// AssignmentPlanner copies the assignor's input from the members. The function that it returns runs
+// outside the lock, and returns the target assignments in the order of the members.
 type AssignmentPlanner[K comparable, D any] func(members []*Member[K, D]) func() []Set[K]
 
-// UpdateTarget computes a new target assignment if the group epoch has risen, no computation is
+// UpdateTarget computes a new target assignment if the group epoch has increased, no computation is
 // running, and the last assignment is at least interval old. In any case it continues the member's
-// request by calling the function then.
+// request by calling the continuation then.
 func (r *Tracker[K, D]) UpdateTarget(
 	s *group.Step, m *Member[K, D], interval time.Duration, plan AssignmentPlanner[K, D], then func(*group.Step) error,
 ) error {
@@ -50,8 +50,8 @@ func (r *Tracker[K, D]) UpdateTarget(
 	return nil
 }
 
-// ResumeIfCurrent wraps the continuation of a request that waits for a job. The wrapper checks whether the
-// member has left or sent a newer request meanwhile.
+// ResumeIfCurrent wraps the continuation of a request that waits for a job. The wrapper fails the
+// request if the member has left or sent a newer request meanwhile.
 func (r *Tracker[K, D]) ResumeIfCurrent(m *Member[K, D], then func(*group.Step) error) func(*group.Step) error {
 	requests := m.requests
 	return func(s *group.Step) error {
@@ -92,10 +92,10 @@ func (r *Tracker[K, D]) putTargetEpoch(s *group.Step, atMs int64) {
 }
 
 // Reconcile moves a member toward its target assignment. The member first revokes the partitions
-// that it must give up. It then gets the target epoch and those of its new partitions that are
-// free. owned is nil if the heartbeat does not list the member's partitions. wanted, unless nil,
-// selects the keys that the member may keep and get. The result reports whether the answer must
-// carry m.Assigned.
+// that are no longer in its target. It then gets the target epoch, and those of its new partitions
+// that are free. owned is nil if the heartbeat does not list the member's partitions. wanted,
+// unless nil, selects the keys that the member may keep and get. The result reports whether the
+// response must include m.Assigned.
 func (r *Tracker[K, D]) Reconcile(s *group.Step, m *Member[K, D], owned Set[K], wanted func(K) bool) (send bool) {
 	send = !m.assignmentSent || m.dropped != s.DroppedResponses()
 	m.assignmentSent, m.dropped = true, s.DroppedResponses()
@@ -108,7 +108,7 @@ func (r *Tracker[K, D]) Reconcile(s *group.Step, m *Member[K, D], owned Set[K], 
 	if mayOwn(m.Revoking) {
 		return send
 	}
-	if !m.missedEpoch { // this answer may be lost too
+	if !m.missedEpoch { // this response may be lost too
 		m.PreviousEpoch = max(m.Epoch, JoinEpoch)
 	}
 	before, target := m.Assigned, m.Target

@@ -11,8 +11,9 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Set holds partitions by key: a topic id, or the role and subtopology of a task. Each list is sorted, without duplicates
-// and not empty. A Set never changes once a Member has it, so answers and jobs may share it.
+// Set holds partitions by key: a topic id, or the role and subtopology of a task. Each list is
+// sorted, without duplicates and not empty. A Set never changes once a Member has it, so responses
+// and jobs may share it.
 type Set[K comparable] map[K][]int32
 
 // Element is one element of a Set: a key and a partition.
@@ -70,7 +71,7 @@ func (s Set[K]) Filter(keep func(K, int32) bool) Set[K] {
 	return out
 }
 
-// Minus returns the elements that other lacks.
+// Minus returns the elements that are not in other.
 func (s Set[K]) Minus(other Set[K]) Set[K] {
 	return s.Filter(func(k K, p int32) bool { return !other.Has(k, p) })
 }

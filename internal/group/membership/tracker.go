@@ -1,10 +1,14 @@
-// Package membership is what consumer, share and streams groups have in common: members and their sessions, epochs, the target
-// assignment, and the steps by which each member reaches it (KIP-848).
+// Package membership implements what consumer, share and streams groups have in common: members and
+// their sessions, epochs, the target assignment, and the reconciliation by which each member
+// reaches it (KIP-848). Each group type embeds a Tracker, and describes its record formats and
+// rules with a Schema.
 //
-// The group epoch rises when the input of the assignor changes. The target epoch is the group epoch that the target was
-// computed for. A member's epoch is the newest target epoch for which it has nothing left to revoke.
+// The group epoch increases when the input of the assignor changes. The target epoch is the group
+// epoch for which the target assignment was computed. A member's epoch is the newest target epoch
+// for which it has nothing left to revoke.
 //
-// A heartbeat is Leave, or Admit, SaveMember, BumpEpoch if the input changed, UpdateTarget and Reconcile. The package is pure.
+// To handle a heartbeat, a group either calls Leave, or calls Admit, SaveMember, BumpEpoch (if the
+// assignor's input changed), UpdateTarget and Reconcile, in that order. The package is pure.
 package membership
 
 import (
@@ -27,7 +31,7 @@ const (
 
 const never = time.Duration(math.MaxInt64)
 
-// Member is a member of a group. D is what its type of group adds.
+// Member is a member of a group. D holds the data that is specific to the group type.
 type Member[K comparable, D any] struct {
 	ID, InstanceID               string
 	RackID, ClientID, ClientHost string
@@ -44,7 +48,7 @@ type Member[K comparable, D any] struct {
 	session, rebalance time.Duration // deadlines
 	requests           uint64        // the number of calls of RenewSession
 	assignmentSent     bool          // this coordinator has sent the member its assignment
-	dropped            uint64        // Step.DroppedResponses at its last answer
+	dropped            uint64        // Step.DroppedResponses at its last response
 	missedEpoch        bool          // its last heartbeat had PreviousEpoch
 }
 
@@ -67,7 +71,8 @@ type Schema[K comparable, D any] struct {
 
 	// The remaining fields are optional.
 
-	// Shared says that members may hold the same partition, and so take their target at once.
+	// Shared indicates that several members may hold the same partition, so they get their target
+	// assignment immediately.
 	Shared bool
 	// Blocked reports whether a member must wait for a partition. By default it waits while there are Holders.
 	Blocked func(m *Member[K, D], k K, partition int32) bool
@@ -94,8 +99,8 @@ type Tracker[K comparable, D any] struct {
 	history      rebalanceTracker
 }
 
-// Load builds the roster of a group whose stored group epoch is epoch, or 0. A member with an unreadable record is left out,
-// and so has to rejoin.
+// Load builds the Tracker of a group from its records. epoch is the stored group epoch, or 0. A
+// member with an unreadable record is left out, and so has to rejoin.
 func Load[K comparable, D any](schema Schema[K, D], now group.Now, epoch int32, rs group.Records) *Tracker[K, D] {
 	r := &Tracker[K, D]{schema: schema, changed: never, wake: never}
 	v := codec.ReadValue(rs[group.Key{Type: schema.TargetEpochType}])
@@ -127,7 +132,7 @@ func Load[K comparable, D any](schema Schema[K, D], now group.Now, epoch int32, 
 	return r
 }
 
-// AdoptClassicMembers fills a new roster with the members of a classic group at their generation.
+// AdoptClassicMembers fills a new Tracker with the members of a classic group, at their generation.
 func (r *Tracker[K, D]) AdoptClassicMembers(s *group.Step, epoch int32, members []*Member[K, D]) {
 	r.Epoch, r.TargetEpoch = epoch, epoch
 	r.schema.SaveGroup(s)
@@ -182,7 +187,7 @@ func (r *Tracker[K, D]) StaticMember(instanceID string) *Member[K, D] {
 	return r.instances.Get(instanceID)
 }
 
-// Find returns the member that a request names. The instance id may be empty.
+// Find returns the member with the ids of a request. The instance id may be empty.
 func (r *Tracker[K, D]) Find(memberID, instanceID string) (*Member[K, D], error) {
 	m := r.members.Get(memberID)
 	if instanceID != "" {
@@ -203,14 +208,15 @@ type Caller struct {
 	Epoch                int32
 }
 
-// Admit finds the member of a heartbeat, or adds it at JoinEpoch, and renews its session. owned is nil if the heartbeat does
-// not say what the member owns. added is false for a static member that takes over the place and Data of its predecessor.
-// An error leaves the roster unchanged.
+// Admit finds the member that sent a heartbeat, or adds it at JoinEpoch, and renews its session.
+// owned is nil if the heartbeat does not list the member's partitions. added is false for a static
+// member that takes over the assignment and Data of its predecessor. An error leaves the Tracker
+// unchanged.
 func (r *Tracker[K, D]) Admit(s *group.Step, c Caller, owned Set[K], maxSize int) (m *Member[K, D], added bool, err error) {
 	if c.Epoch == JoinEpoch {
 		m, added, err = r.join(s, c, maxSize)
 	} else if m, err = r.Find(c.MemberID, c.InstanceID); err == nil && c.Epoch != m.Epoch {
-		// The answer that raised the epoch may have been lost.
+		// The response that raised the epoch may have been lost.
 		lost := c.Epoch == m.PreviousEpoch && m.Epoch != StaticLeaveEpoch && (r.schema.Shared || owned != nil && len(owned.Minus(m.Assigned)) == 0)
 		if !lost {
 			err = fmt.Errorf("%w (got %d, expected %d)", group.ErrFencedEpoch, c.Epoch, m.Epoch)
@@ -321,7 +327,7 @@ func (r *Tracker[K, D]) Remove(s *group.Step, members ...*Member[K, D]) {
 	}
 }
 
-// RemoveAll removes all members for a reset of the offsets, and returns the group epoch before.
+// RemoveAll removes all members for an offset reset, and returns the previous group epoch.
 func (r *Tracker[K, D]) RemoveAll(s *group.Step) int32 {
 	epoch := r.Epoch
 	r.history.begin(s.Now, group.CauseReset, "")
@@ -347,7 +353,7 @@ func (r *Tracker[K, D]) SetRebalanceTimer(now group.Now, m *Member[K, D], waitin
 	r.wake = min(r.wake, m.rebalance)
 }
 
-// NextDeadline is when Tick may have something to do.
+// NextDeadline returns the earliest time at which Tick may have work to do.
 func (r *Tracker[K, D]) NextDeadline() (time.Duration, bool) { return r.wake, r.wake != never }
 
 // maxExpired limits the members that one Tick removes, so that their tombstones fit into one batch.
@@ -391,8 +397,9 @@ func (r *Tracker[K, D]) State() group.State {
 	return group.Stable
 }
 
-// HeartbeatInterval is the heartbeat interval for an answer. Members learn of changes only through heartbeats, so it is short while
-// the group reconciles. It stays short for one configured interval after a change, because members tend to start together.
+// HeartbeatInterval returns the heartbeat interval for a response. Members learn of changes only
+// through heartbeats, so the interval is short while the group reconciles. It stays short for one
+// configured interval after a change, because members tend to start together.
 func (r *Tracker[K, D]) HeartbeatInterval(now group.Now, configured time.Duration) time.Duration {
 	if r.allReconciled() && (r.changed == never || now.Mono-r.changed >= configured) {
 		return configured

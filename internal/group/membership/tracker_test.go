@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// revoking returns a group in which b waits for a to give up partitions 1 and 3.
+// revoking returns a group in which b waits for a to revoke partitions 1 and 3.
 func revoking(t *testing.T) *fixture {
 	r := newFixture(t, false)
 	r.heartbeat(at("a", JoinEpoch), nil, "2 [0 1 2 3]")
@@ -24,7 +24,7 @@ func revoking(t *testing.T) *fixture {
 
 func TestPartitionMovesOnlyAfterItIsRevoked(t *testing.T) {
 	r := revoking(t)
-	r.heartbeat(at("a", 2), nil, "2") // it does not say what it owns
+	r.heartbeat(at("a", 2), nil, "2") // it does not list its partitions
 	r.heartbeat(at("a", 2), owns(0, 2, 3), "2")
 	r.heartbeat(at("b", 3), owns(), "3")
 	r.wantGroup(group.Reconciling, 2)
@@ -66,7 +66,7 @@ func TestPreviousEpochIsAcceptedOnlyAfterALostResponse(t *testing.T) {
 func TestMemberThatDoesNotRevokeIsRemoved(t *testing.T) {
 	r := revoking(t)
 	r.advance(rebalanceTimeout - time.Millisecond)
-	r.heartbeat(at("a", 2), owns(0, 1, 2, 3), "2") // this does not extend its time
+	r.heartbeat(at("a", 2), owns(0, 1, 2, 3), "2") // this does not extend its rebalance timeout
 	r.advance(time.Millisecond)
 	r.wantRejected(at("a", 2), nil, group.ErrUnknownMember)
 	r.heartbeat(at("b", 3), owns(), "4 [0 1 2 3]")

@@ -15,7 +15,7 @@ var (
 	ErrNoRenewal   = errors.New("locks cannot be renewed: the group has share.renew.acknowledge.enable=false")
 )
 
-// Types of acknowledgements, by Kafka's numbers.
+// The acknowledgement types, with Kafka's values.
 const (
 	AckGap int8 = iota // the offset holds no record
 	AckAccept
@@ -112,6 +112,6 @@ func (p *Partition) acknowledge(now time.Duration, r *offsetRun, kind int8) {
 		p.events.Renewed += r.Len()
 		r.prolonged += max(time.Millisecond, now+p.Config.LockDuration-r.until)
 		r.until, r.lock = now+p.Config.LockDuration, renewedLock
-		p.dirty = true // also if the lock is stored already: a deposed leader must not confirm it
+		p.dirty = true // even if the lock is already stored, so that a deposed leader cannot confirm it
 	}
 }

@@ -13,8 +13,8 @@ const maxOvershoot = 20_000
 type Acquisition struct {
 	Member    string
 	Remaining int64 // records that the fetch still wants
-	// HardLimit makes Remaining, the number of records still wanted, a hard limit (KIP-1206). Otherwise the
-	// last record batch is acquired to its end.
+	// HardLimit makes Remaining a strict limit (KIP-1206). Otherwise the last record batch is
+	// acquired to its end.
 	HardLimit bool
 	// BatchSize is the number of records after which a new element of Batches begins, at the next record batch.
 	BatchSize int64
@@ -37,8 +37,9 @@ func (p *Partition) NextAvailable(from int64) (int64, bool) {
 	return p.end, from <= p.end && !p.isDelayed() && p.inFlightRoom() > 0
 }
 
-// inFlightRoom is how many more records the window takes. As in Kafka, it spans offsets from the
-// start on. If records can pass, it counts only those that still need a member.
+// inFlightRoom returns how many more records fit into the in-flight window. As in Kafka, the window
+// spans the offsets from the start offset on. If later records can bypass waiting ones, it counts
+// only the records that still need a member.
 func (p *Partition) inFlightRoom() int64 {
 	if p.archivingRuns >= maxArchivingRuns {
 		return 0
@@ -52,8 +53,8 @@ func (p *Partition) inFlightRoom() int64 {
 	return room
 }
 
-// WindowBlockedBy reports whether the window is full and a member holds records in it, and for how long
-// it has held the first of them.
+// WindowBlockedBy reports whether the in-flight window is full and the member holds records in it.
+// It also returns how long the member has held the first of them.
 func (p *Partition) WindowBlockedBy(now time.Duration, member string) (held time.Duration, ok bool) {
 	if p.inFlightRoom() > 0 {
 		return 0, false
@@ -66,8 +67,8 @@ func (p *Partition) WindowBlockedBy(now time.Duration, member string) (held time
 	return 0, false
 }
 
-// canBypassWaitingRecords reports whether a record can wait for long, in a pause or for its dead letter. It must
-// not stall the later ones meanwhile.
+// canBypassWaitingRecords reports whether a record can wait for a long time, for a retry backoff or
+// for its dead-letter record. It must not block later records meanwhile.
 func (p *Partition) canBypassWaitingRecords() bool {
 	return p.Config.Backoff > 0 || p.Config.DeadLetters.Topic != ""
 }
@@ -100,8 +101,9 @@ func (p *Partition) Acquire(now time.Duration, a *Acquisition, first, last int64
 // acquirableCount returns how many offsets of a record batch the acquisition gets, starting at the
 // offset at. The batch ends at the offset last.
 //
-// From half the delivery limit on, records go out in ever smaller groups and finally alone, so that
-// a record that crashes its consumer does not use up the deliveries of its neighbours.
+// From half the delivery limit on, records are delivered in ever smaller groups and finally alone,
+// so that a poison record, which crashes its consumer, does not use up the delivery attempts of its
+// neighbours.
 func (p *Partition) acquirableCount(a *Acquisition, at, last, batchLen int64) int64 {
 	n, room := last-at+1, p.inFlightRoom()+maxOvershoot
 	if a.HardLimit {

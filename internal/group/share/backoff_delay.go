@@ -10,30 +10,30 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A record can wait for the delay before its first delivery, and for a pause before each later one.
-// The leader remembers when a wait began, and never when it ends, so a change of the settings
-// applies at once. None of this is stored: a new leader begins each pause again, which is late but
-// never early.
+// A record can wait for the delivery delay before its first delivery, and for a retry backoff
+// before each later one. The leader remembers when a wait began, and never when it ends, so a
+// change of the settings takes effect immediately. None of this is stored: a new leader restarts
+// each backoff, so a delivery can be late but never early.
 //
 // First deliveries follow the order of the log, so only the next record batch waits for the delay.
-// The later ones are not read, and take no memory. A batch counts as no younger than its arrival,
-// so whatever the timestamps are, none is held for longer than the delay after it has arrived.
+// Later batches are not read, and take no memory. A batch counts as at least as old as its arrival,
+// so whatever the timestamps are, no batch is held for longer than the delay after it has arrived.
 
 // arrivalSteps is the number of steps into which the delay is divided. The batches that arrive
 // within one step share the latest of their times.
 const arrivalSteps = 1000
 
-// timedOffset gives a time to the offsets below end.
+// timedOffset associates a time with the offsets below end.
 type timedOffset struct {
 	end int64
 	at  time.Duration
 }
 
-// HasBackoffOrDelay reports whether a group has a pause or a delay.
+// HasBackoffOrDelay reports whether a group has a retry backoff or a delivery delay.
 func HasBackoffOrDelay(c *config.ShareGroup) bool { return c.Backoff > 0 || c.Delay > 0 }
 
-// retryBackoff is how long a record waits after a number of deliveries. The maximum only ends the
-// doubling, and does not shorten the first pause.
+// retryBackoff returns how long a record waits after a number of deliveries. The maximum only ends
+// the doubling, and does not shorten the first backoff.
 func retryBackoff(c *config.ShareGroup, deliveries int16) time.Duration {
 	if deliveries == 0 {
 		return 0
@@ -45,7 +45,8 @@ func retryBackoff(c *config.ShareGroup, deliveries int16) time.Duration {
 	return d
 }
 
-// LongestWait is the sum of the waits of a record that uses up its deliveries.
+// LongestWait returns the total delay and backoff of a record that uses up all its delivery
+// attempts.
 func LongestWait(c *config.ShareGroup) time.Duration {
 	sum := c.Delay
 	for deliveries := range int16(c.DeliveryLimit) {
@@ -54,8 +55,8 @@ func LongestWait(c *config.ShareGroup) time.Duration {
 	return sum
 }
 
-// Observe tells the partition the time, and the end that the log had reached by then. It includes
-// Expire.
+// Observe passes the current time to the partition, and the end offset that the log had reached by
+// then. It also calls Expire.
 func (p *Partition) Observe(now group.Now, logEnd int64) {
 	p.observed = now
 	p.noteArrival(now.Mono, logEnd)
@@ -80,8 +81,8 @@ func (p *Partition) noteArrival(now time.Duration, end int64) {
 	}
 }
 
-// ApplyDelay holds back the record batch that ends at the offset last, if it is too young for its first
-// delivery. The caller passes each batch here before Acquire, with its newest timestamp.
+// ApplyDelay holds back the record batch that ends at the offset last, if it is too recent for its
+// first delivery. The caller passes each batch here before Acquire, with its newest timestamp.
 func (p *Partition) ApplyDelay(now time.Duration, last, timestamp int64) {
 	if p.Config.Delay == 0 || last < p.end || p.isDelayed() {
 		return
@@ -130,12 +131,13 @@ func (p *Partition) NextDue() time.Duration {
 	return due
 }
 
-// Backlog describes the unfinished records of a partition. Its Delayed is an upper bound, unless
-// the next batch is Known to wait: later timestamps have not been read.
+// Backlog describes the unfinished records of a partition. Its Delayed count is an upper bound,
+// because later timestamps have not been read. Known indicates that the next batch is waiting for
+// the delay, which makes the count exact.
 type Backlog struct {
 	kctlmsg.DeferredRecords
 	Known            bool
-	Next             int64 // the first unfinished offset that is none of the Retries
+	Next             int64 // the first unfinished offset that is not among the Retries
 	FirstUndelivered int64 // the offset from which on nothing was delivered
 	Created          int64 // see State
 }
@@ -177,8 +179,8 @@ func (p *Partition) Backlog(logEnd int64) Backlog {
 	return b
 }
 
-// HasPendingTimers reports whether a wait would begin again if the partition were loaded anew, or a dead
-// letter or a warning would be put off.
+// HasPendingTimers reports whether unloading the partition would restart a backoff or a delay, or
+// would postpone a dead-letter record or a warning.
 func (p *Partition) HasPendingTimers(logEnd int64) bool {
 	return p.Config.Backoff > 0 && p.start < p.end || p.Config.Delay > 0 && p.end < logEnd ||
 		p.archiving > 0 || p.failures.reported(p.observed.Wall) > 0

@@ -38,7 +38,7 @@ func save(t *testing.T, p *Partition, old *State) *State {
 	return r.State
 }
 
-// A pause or a delay ends late, never early, and wakes a fetch.
+// A backoff or a delay may end late but never early, and its end wakes a fetch.
 func TestRetryBackoffDoublesForEveryKindOfRelease(t *testing.T) {
 	for name, giveBack := range map[string]func(*Partition, time.Duration){
 		"release": func(p *Partition, now time.Duration) {
@@ -71,7 +71,7 @@ func TestNewSettingsApplyToWaitingRecords(t *testing.T) {
 	p := waitingPartition(time.Second, time.Second)
 	same(t, fetchAt(p, time.Second, 0, 1000), 1)
 	p.ReleaseAll(time.Second, "")
-	p.Config.Backoff, p.Config.Delay = time.Hour, time.Hour // the pause is above its maximum
+	p.Config.Backoff, p.Config.Delay = time.Hour, time.Hour // the backoff is above its maximum
 	same(t, fetchAt(p, time.Hour, 0, 1000), 0)
 	same(t, p.Backlog(2).DeferredRecords, kctlmsg.DeferredRecords{Retries: 1, Paused: 1, Delayed: 1})
 	p.Config.Backoff, p.Config.Delay = 0, 0

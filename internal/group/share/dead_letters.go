@@ -8,31 +8,35 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A record that has failed for good is kept, with the status Archiving, until its dead letter is
-// written. That can take months if the dead-letter topic is set up wrongly. So kept records take no
-// room in the window, and the group goes on with the later ones.
+// A record that has failed permanently stays in the state Archiving until its dead-letter record is
+// written. That can take months if the dead-letter topic is misconfigured. So such records take no
+// room in the in-flight window, and the group continues with the later records.
 
 const (
-	// maxArchivingRuns bounds the stored state, which takes 40 bytes for each range of kept records. At
-	// the bound the partition delivers no new records, since the only other way is to drop letters.
+	// maxArchivingRuns bounds the stored state, which takes 40 bytes for each range of Archiving
+	// records. At the limit the partition delivers no new records, since the only alternative is to
+	// drop dead-letter records.
 	maxArchivingRuns = 10_000
-	// minDeadLetterBytes is enough for a letter without a copy, unless the names in it are very long.
+	// minDeadLetterBytes is enough for a dead-letter record without a copy of the original, unless
+	// the names in it are very long.
 	minDeadLetterBytes = 512
-	// failureStreakThreshold is the number of failures in a row that is no longer put down to single bad records.
+	// failureStreakThreshold is the number of consecutive failures that is no longer attributed to
+	// individual bad records.
 	failureStreakThreshold = 10
 )
 
-// Headers of a dead letter.
+// The headers of a dead-letter record.
 const (
-	// DeadLetterHeaderPrefix begins the names of them all.
+	// DeadLetterHeaderPrefix is the prefix of all their names.
 	DeadLetterHeaderPrefix = "__dlq.errors."
-	// DeadLetterOmittedHeader is Karst's own. It comes last, and says why the record was not copied whole.
+	// DeadLetterOmittedHeader is specific to Karst. It comes last, and gives the reason why the
+	// record was not copied in full.
 	DeadLetterOmittedHeader = DeadLetterHeaderPrefix + "value.omitted"
 )
 
-// CheckDeadLetterTopic says what is wrong with a group's dead-letter topic, if anything. The writer of
-// the letters, the diagnosis and the commands that change settings all ask it. topic has that
-// topic's settings, and read says that the group gets records from it.
+// CheckDeadLetterTopic returns the problem with a group's dead-letter topic, if there is one. The
+// dead-letter writer, the group's diagnosis and the commands that change settings all use it. topic
+// holds the dead-letter topic's settings, and read indicates that the group consumes that topic.
 func CheckDeadLetterTopic(conf config.DeadLetters, topic config.Layers, exists, read bool) kctlmsg.DeadLetterTopic {
 	settings, err := config.ParseTopic(topic)
 	faulty := kctlmsg.DeadLetterTopic{Name: conf.Topic}
@@ -58,7 +62,7 @@ func CheckDeadLetterTopic(conf config.DeadLetters, topic config.Layers, exists, 
 	return faulty
 }
 
-// ArchivingCount counts the records that wait for their dead letters.
+// ArchivingCount counts the records that are waiting to be written to the dead-letter topic.
 func (s *State) ArchivingCount() (n int64) {
 	for _, b := range s.Batches {
 		if b.Status == Archiving {
@@ -68,8 +72,9 @@ func (s *State) ArchivingCount() (n int64) {
 	return n
 }
 
-// Summary returns the state without its batches, which can be many. One batch, whose offsets mean
-// nothing, stands for the ArchivingCount records, so that their number travels in Kafka's format of a state.
+// Summary returns the state without its batches, which can be many. One placeholder batch, whose
+// offsets are meaningless, represents the Archiving records, so that their number can be sent in
+// Kafka's format of a state.
 func (s State) Summary() *State {
 	kept := s.ArchivingCount()
 	s.Batches = nil
@@ -79,8 +84,9 @@ func (s State) Summary() *State {
 	return &s
 }
 
-// failureStreak counts the records that have failed for good since the last one was accepted. It leaves
-// out those below an accepted one, because the retries of a few bad records all end last.
+// failureStreak counts the records that have failed permanently since the last record was accepted.
+// It leaves out those below an accepted record, because the retries of a few bad records all finish
+// last, and would look like a streak.
 type failureStreak struct {
 	from, records, lastMs int64
 }
@@ -93,7 +99,7 @@ func (f *failureStreak) add(b Batch, nowMs int64) {
 	}
 }
 
-// reported is the count if it is worth a warning, and otherwise 0.
+// reported returns the count if it justifies a warning, and otherwise 0.
 func (f *failureStreak) reported(nowMs int64) int64 {
 	if f.records < failureStreakThreshold || nowMs-f.lastMs >= kctlmsg.DiscardStreakMs {
 		return 0

@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// deliverAndAck delivers the next records and acknowledges them. It reports false if the window is full.
+// deliverAndAck delivers the next records and acknowledges them. It reports false if the window is
+// full.
 func deliverAndAck(t *testing.T, p *Partition, types ...int8) bool {
 	first, last := p.end, p.end+int64(len(types))-1
 	if !p.Acquire(0, &Acquisition{Remaining: 1}, first, last) {
@@ -41,7 +42,7 @@ func TestOnlyConsecutiveFailuresAreReported(t *testing.T) {
 	p.Config.DeadLetters.Topic = "dlq"
 	failed := func() int64 { return p.Backlog(p.end).Failed }
 	deliverAndAck(t, p, append(slices.Repeat([]int8{AckRenew}, 20), AckAccept)...)
-	is(t, p.Acknowledge(0, "", []Ack{{0, 19, []int8{AckReject}}}), nil) // they end after a later one has succeeded
+	is(t, p.Acknowledge(0, "", []Ack{{0, 19, []int8{AckReject}}}), nil) // they fail after a later record has succeeded
 	for range 2 {
 		same(t, failed(), 0)
 		deliverAndAck(t, p, slices.Repeat([]int8{AckReject}, failureStreakThreshold)...)

@@ -47,7 +47,7 @@ type Group struct {
 	subscribers map[string]int // by topic
 	hash        int64          // of the partitions that can be assigned
 	version     uint64         // Env.Version at the last refresh
-	fresh       bool           // neither the subscriptions nor the ledger changed since then
+	fresh       bool           // neither the subscriptions nor stateMeta changed since then
 	urgent      bool           // new partitions are assigned without waiting for the assignment interval
 	verifyAt    time.Duration
 }
@@ -120,7 +120,7 @@ func (g *Group) Subscriptions() []string { return slices.Sorted(maps.Keys(g.subs
 // Subscribed implements group.Membership.
 func (g *Group) Subscribed(topic string) bool { return g.subscribers[topic] > 0 }
 
-// Heartbeat is a ShareGroupHeartbeat. It is answered with a *HeartbeatResponse.
+// Heartbeat is a ShareGroupHeartbeat request. The response is a *HeartbeatResponse.
 type Heartbeat struct {
 	MemberID             string
 	Epoch                int32
@@ -129,12 +129,12 @@ type Heartbeat struct {
 	ClientID, ClientHost string
 }
 
-// HeartbeatResponse is the answer to a Heartbeat.
+// HeartbeatResponse is the response to a Heartbeat.
 type HeartbeatResponse struct {
 	Epoch      int32
 	Interval   time.Duration
 	Assignment membership.Partitions // nil: unchanged
-	// NeedsSync asks the caller to send a SyncStates and to carry out its operations.
+	// NeedsSync asks the caller to send a SyncStates request and to carry out its operations.
 	NeedsSync bool
 }
 
@@ -199,7 +199,7 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 	if h.RackID != nil {
 		m.RackID = *h.RackID
 	}
-	var wanted func(uuid.UUID) bool // takes away dropped topics before there is a new target
+	var wanted func(uuid.UUID) bool // revokes unsubscribed topics before there is a new target
 	if topics := sortedUnique(h.Topics); h.Topics != nil && !slices.Equal(topics, m.Data) {
 		g.countSubscribers(m.Data, -1)
 		g.countSubscribers(topics, 1)
@@ -234,8 +234,9 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 	})
 }
 
-// refreshTopics adds new partitions of the subscribed topics to the group's list of states, and
-// reports whether the assignor's input changed. first says that the group had no member until now.
+// refreshTopics adds new partitions of the subscribed topics to the group's state metadata, and
+// reports whether the assignor's input changed. first indicates that the group had no member until
+// now.
 func (g *Group) refreshTopics(s *group.Step, first bool) bool {
 	version := g.env.Version()
 	if g.fresh && version == g.version {
@@ -262,8 +263,9 @@ func (g *Group) refreshTopics(s *group.Step, first bool) bool {
 	return g.hash != before
 }
 
-// assignorRevision is part of the stored hash. So a group that a coordinator with another rule has
-// assigned gets a new assignment at its next heartbeat, although no member joins or leaves.
+// assignorRevision is part of the stored hash. So a group whose assignment was computed by another
+// revision of the assignor gets a new assignment at its next heartbeat, even if no member joins or
+// leaves.
 const assignorRevision = 1
 
 func (g *Group) currentHash() (sum int64) {

@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// fixture is a coordinator with one share group, one topic named "jobs", and the store.
+// fixture is a coordinator with one share group, one topic named "jobs", and the state store.
 type fixture struct {
 	t          *testing.T
 	conf       *config.ShareGroup
@@ -142,7 +142,7 @@ func TestGroupRecordsMatchKafka(t *testing.T) {
 	c.heartbeat(r, all)
 	for i, raw := range kafka[:11] {
 		value := r.log[i].(*group.MembershipRecord).Value
-		if i == 3 { // the hash of the topics is each implementation's own
+		if i == 3 { // the hash of the topics differs between implementations
 			value = slices.Concat(value[:6], raw[1][6:14], value[14:])
 		}
 		if key := group.AppendKey(nil, r.log[i]); !bytes.Equal(key, raw[0]) || !bytes.Equal(value, raw[1]) {
@@ -176,8 +176,8 @@ func TestAddedPartitionsAreReadFromTheirBeginning(t *testing.T) {
 	is(t, r.call(DeleteStates{All: true}).Err, group.ErrNonEmpty)
 }
 
-// TestSimulationOfMembers interrupts every change by failovers. Afterwards each partition must have a member and a state,
-// each member a partition, and no state may be left over.
+// TestSimulationOfMembers interrupts every change with failovers. Afterwards each partition must
+// have a member and a state, each member must have a partition, and no state may be left over.
 func TestSimulationOfMembers(t *testing.T) {
 	testkit.Slow(t)
 	conf := defaults()
@@ -192,7 +192,7 @@ func TestSimulationOfMembers(t *testing.T) {
 			case 1:
 				r.partitions++
 			case 2:
-				if r.applyOps(SyncStates{}, limit) { // Kafka's record cannot say what remains of a topic deleted during a DeleteStates
+				if r.applyOps(SyncStates{}, limit) { // Kafka's record cannot describe what remains of a topic deleted during a DeleteStates
 					r.topic[0]++
 				}
 			case 3:
@@ -229,7 +229,7 @@ func TestSimulationOfMembers(t *testing.T) {
 	}
 }
 
-// 0.6.0 has stored all partitions for each member, with a hash of only the partitions.
+// Release 0.6.0 assigned all partitions to each member, and stored a hash of only the partitions.
 func TestLegacyAssignmentOfAllPartitionsIsRecomputed(t *testing.T) {
 	r, clients := newFixture(t, defaults(), 3), []*client{{id: "a"}, {id: "b"}, {id: "c"}}
 	beat := func() {

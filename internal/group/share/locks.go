@@ -2,28 +2,30 @@ package share
 
 import "time"
 
-// A lock that its member has renewed belongs to a long job. A rolling restart moves a partition's
-// leader several times, and each move would start such a job again, beside its earlier run and at
-// the cost of a delivery. So a renewed lock is stored, and the next leader honours it for a whole
-// lock duration. A member that renews it there carries on. Most clients do not try that: their
-// record comes again when the lock expires, and the interrupted delivery does not count.
+// A lock that its member has renewed belongs to a long-running job. A rolling restart changes a
+// partition's leader several times. Each change would start such a job again, concurrently with its
+// earlier run, and would use up a delivery attempt. So a renewed lock is stored, and the next
+// leader honours it for a full lock duration. A member that renews it at the new leader continues
+// its job. Most clients do not try that: their record is redelivered when the lock expires, and the
+// interrupted delivery does not count.
 //
-// Other locks are not stored, because they would stall fast consumers after each change of leader.
+// Other locks are not stored, because they would stall fast consumers after each leader change.
 
-// maxLockBytes bounds the stored locks of a share partition. Further ones end with their leader.
+// maxLockBytes bounds the stored locks of a share partition. Locks beyond the limit are lost in a
+// leader change.
 const maxLockBytes = 64 << 10
 
 // lockBytes is the encoded size of a Lock whose member id is empty.
 const lockBytes = 19
 
-// Lock is a stored lock. It is valid only for the delivery that it names.
+// Lock is a stored acquisition lock. It is valid only for the delivery count that it records.
 type Lock struct {
 	First, Last int64
 	Deliveries  int16
 	Member      string
 }
 
-// lockKind says what becomes of the lock of an Acquired run when the leader changes.
+// lockKind determines what happens to the lock of an Acquired run when the leader changes.
 type lockKind int8
 
 const (
@@ -71,10 +73,11 @@ func (p *Partition) endLock(r *offsetRun) {
 	p.dirty = p.dirty || r.lock != plainLock
 }
 
-// expirationReportPeriod is for how long expired locks are reported, beyond the duration of one more lock.
+// expirationReportPeriod is how long expired locks are reported, in addition to one lock duration.
 const expirationReportPeriod = 2 * time.Minute
 
-// lockExpirations counts the locks that have expired lately, for the group's diagnosis. It is not stored.
+// lockExpirations counts the locks that have expired recently, for the group's diagnosis. It is not
+// stored.
 type lockExpirations struct {
 	records int64
 	first   time.Duration

@@ -19,7 +19,7 @@ type Partition struct {
 	// Config may be replaced between calls.
 	Config *config.ShareGroup
 
-	owner       State // the epochs from OpClaim and the current Discarded, without batches
+	owner       State // the epochs from OpClaim and the current Discarded counts, without batches
 	start, end  int64
 	runs        []offsetRun // cover [start, end) in order
 	complete    int64       // the offsets of runs that are acknowledged or archived
@@ -28,12 +28,12 @@ type Partition struct {
 	logStart    int64 // above start only while members hold deleted records
 	expirations lockExpirations
 
-	archiving, archivingRuns int64 // the offsets that wait for their dead letters, and their runs
+	archiving, archivingRuns int64 // the offsets that wait for the dead-letter topic, and their runs
 	failures                 failureStreak
 
 	observed group.Now     // the time of the last Observe
 	arrivals []timedOffset // when the log reached which end, in order; only with a delay
-	delayed  timedOffset   // the end of the record batch that waits for the delay, and when that began
+	delayed  timedOffset   // the end of the record batch that waits for the delay, and when the wait began
 }
 
 // offsetRun is a range of offsets that have the same delivery state.
@@ -42,10 +42,11 @@ type offsetRun struct {
 	member string        // holds the lock of an Acquired run
 	until  time.Duration // when the lock expires, on the caller's monotonic clock
 	lock   lockKind
-	// since is when the pause of a Paused run began, and afterwards when it ended. It is 0 for
-	// records that were not paused.
+	// since is when the backoff of a BackingOff run began, and afterwards when it ended. It is 0
+	// for records that have had no backoff.
 	since time.Duration
-	// prolonged is by how much renewals have moved until, which is about for how long the job has run.
+	// prolonged is the total time by which renewals have extended the lock, which is about how long
+	// the job has run.
 	prolonged time.Duration
 }
 
@@ -58,7 +59,7 @@ type Events struct {
 }
 
 // NewPartition builds a Partition from the state that an OpClaim returned. If the state has no
-// start offset, the partition starts at the offset reset.
+// start offset, the partition starts at the offset in the parameter reset.
 func NewPartition(now group.Now, s State, reset int64, conf *config.ShareGroup) *Partition {
 	p := &Partition{Config: conf, owner: s, start: s.Start, observed: now}
 	p.owner.Batches, p.owner.Locks = nil, nil
@@ -140,8 +141,8 @@ func (p *Partition) releaseIf(now time.Duration, match func(*offsetRun) bool) (n
 	return n
 }
 
-// release returns records for their next delivery. That mostly needs no save: an acquired record
-// is already stored as available.
+// release makes records available for their next delivery. That usually needs no save, because an
+// acquired record is already stored as available.
 func (p *Partition) release(now time.Duration, r *offsetRun) {
 	p.endLock(r)
 	r.setStatus(Available)
@@ -167,7 +168,7 @@ func (p *Partition) discard(r *offsetRun) {
 	p.failures.add(r.Batch, p.observed.Wall)
 }
 
-// archiveRecords finishes records that nobody has accepted, and counts them.
+// archiveRecords archives records that no member has accepted, and counts them as discarded.
 func (p *Partition) archiveRecords(r *offsetRun) {
 	r.setStatus(Archived)
 	p.owner.Discarded.Records += r.Len()
@@ -200,7 +201,7 @@ func (p *Partition) PendingDeadLetters(span int64) (out []Batch) {
 	return out
 }
 
-// Archive marks offsets that DeadLetters returned as archived. If the group no longer has a
+// Archive marks offsets that PendingDeadLetters returned as archived. If the group no longer has a
 // dead-letter topic, they count as dropped.
 func (p *Partition) Archive(batches []Batch) {
 	for _, b := range batches {
@@ -233,8 +234,9 @@ func (p *Partition) Skip(first, last int64) {
 	p.advanceStartAndMerge()
 }
 
-// Trim gives up the unfinished offsets below the start of the log, and counts them as lost. A record
-// that a member holds may yet be accepted, so it is left to a call after its lock has ended.
+// Trim discards the unfinished offsets below the log start offset, and counts them as lost. A
+// record that a member holds may still be accepted, so it is left to a later call, after its lock
+// has ended.
 func (p *Partition) Trim(logStart int64) {
 	if logStart <= p.start {
 		return
@@ -252,17 +254,18 @@ func (p *Partition) Trim(logStart int64) {
 	p.advanceStartAndMerge()
 }
 
-// DismissLosses begins a new count of lost records, if the last of them was counted by a time.
+// DismissLosses resets the count of lost records, unless the last of them was counted after
+// throughMs.
 func (p *Partition) DismissLosses(throughMs int64) {
 	if lost := &p.owner.Discarded.Deleted; lost.Records > 0 && lost.LastMs <= throughMs {
 		lost.Records, p.dirty = 0, true
 	}
 }
 
-// Discarded returns the counts, which may not be saved yet.
+// Discarded returns the counts of discarded records, which may not be saved yet.
 func (p *Partition) Discarded() kctlmsg.DiscardedRecords { return p.owner.Discarded }
 
-// FirstUndelivered returns the offset from which on nothing was delivered or skipped.
+// FirstUndelivered returns the offset from which no record has been delivered or skipped.
 func (p *Partition) FirstUndelivered() int64 { return p.end }
 
 // extendInFlight extends the range of offsets in flight up to end.
@@ -288,8 +291,8 @@ func (p *Partition) splitRunAt(offset int64) int {
 	return i + 1
 }
 
-// eachRun calls f, which may change them, for the runs that cover exactly the in-flight offsets
-// from first to last. The caller must call advanceStartAndMerge afterwards.
+// eachRun calls f for the runs that cover exactly the in-flight offsets from first to last. f may
+// change the runs. The caller must call advanceStartAndMerge afterwards.
 func (p *Partition) eachRun(first, last int64, f func(*offsetRun)) {
 	from := p.splitRunAt(first)
 	for i, to := from, p.splitRunAt(last+1); i < to; i++ {
@@ -298,8 +301,9 @@ func (p *Partition) eachRun(first, last int64, f func(*offsetRun)) {
 }
 
 // advanceStartAndMerge advances the start offset past complete records, and merges neighbouring
-// runs that are equal. If records can pass, any number of complete ones can lie between two
-// unfinished ones. They are made equal, so that they take one run here and one stored batch.
+// runs that are equal. If later records can bypass waiting ones, any number of complete records can
+// lie between two unfinished ones. They are given the same state, so that they take one run here
+// and one stored batch.
 func (p *Partition) advanceStartAndMerge() {
 	merged := p.runs[:0]
 	p.complete = 0

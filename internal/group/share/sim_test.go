@@ -19,9 +19,10 @@ var (
 
 var members = []string{"a", "b", "c"}
 
-// world is one share partition with its store, its leaders past and present, and consumers. Leaders are killed or stopped
-// and resume after their successor took over. Saves are delayed, lost, repeated and reordered, and offsets are reset.
-// Most worlds have a pause or a delay, which change, and producers with wrong clocks.
+// world simulates one share partition with its store, its current and former leaders, and its
+// consumers. Leaders are killed, or are suspended and resume after their successor has taken over.
+// Saves are delayed, lost, repeated and reordered, and offsets are reset. Most worlds have a retry
+// backoff or a delivery delay, which change over time, and producers with wrong clocks.
 type world struct {
 	*rand.Rand
 	t            *testing.T
@@ -41,7 +42,7 @@ type world struct {
 // stamp has the newest timestamp of a record batch, and the time at which it was written.
 type stamp struct{ timestamp, written time.Duration }
 
-// outcomes is what happened to each offset since the last reset.
+// outcomes records what happened to each offset since the last reset.
 type outcomes [512]struct {
 	acquired, delivered                         int
 	inherited                                   int // deliveries that a change of leader has interrupted after a renewal

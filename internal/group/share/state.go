@@ -1,14 +1,16 @@
-// Package share holds the decisions of share groups (KIP-932), in which many consumers read one partition as a queue.
-// Three state machines run on up to three different brokers:
+// Package share implements the logic of share groups (KIP-932), in which many consumers read one
+// partition as a queue. It has three state machines, which run on up to three different brokers:
 //
-//   - Group, at the group's coordinator, has the members and their assignments.
-//   - Partition, at the leader of a partition, hands out records and tracks their locks and delivery counts.
-//   - State, at the leader of a partition of __share_group_state, is the durable copy of a Partition.
+//   - Group, on the group's coordinator, holds the members and their assignments.
+//   - Partition, on the leader of a partition, hands out records and tracks their locks and
+//     delivery counts.
+//   - State, on the leader of a partition of __share_group_state, is the durable form of a
+//     Partition.
 //
-// The leader commits the start offset, the delivery counts, the locks that were renewed and
-// the acknowledgements before it answers a request, and concurrent requests share one write.
+// The leader commits the start offset, the delivery counts, the renewed locks and the
+// acknowledgements before it responds to a request. Concurrent requests share one write.
 //
-// The package is pure. Packages store, delivery and admin below it do the I/O.
+// The package is pure. Its subpackages store, delivery and admin do the I/O.
 package share
 
 import (
@@ -30,13 +32,13 @@ var (
 	ErrInvalidState = errors.New("the share state has a negative epoch or a malformed batch")
 )
 
-// TopicPartition names a partition by topic id.
+// TopicPartition identifies a partition by topic id.
 type TopicPartition struct {
 	Topic     uuid.UUID
 	Partition int32
 }
 
-// Key names a share partition: one partition as one group reads it.
+// Key identifies a share partition: one partition as one group reads it.
 type Key struct {
 	Group string
 	TopicPartition
@@ -45,7 +47,7 @@ type Key struct {
 // String is the key of FindCoordinator, whose hash chooses the partition of __share_group_state.
 func (k Key) String() string { return fmt.Sprintf("%s:%s:%d", k.Group, k.Topic, k.Partition) }
 
-// Status is the delivery state of a record, by Kafka's numbers.
+// Status is the delivery state of a record, with Kafka's values.
 type Status int8
 
 // The delivery states.
@@ -54,8 +56,8 @@ const (
 	Acquired            // locked by a member; stored as Available
 	Acknowledged        // accepted
 	Archiving           // waits to be written to the dead-letter topic
-	Archived            // given up, or not a record; in a group with a pause or dead letters, also accepted
-	BackingOff          // waits for its next delivery; Karst's own, and stored as Available
+	Archived            // discarded, or not a record; with a backoff or a dead-letter topic, also accepted
+	BackingOff          // waits for its next delivery; specific to Karst, and stored as Available
 )
 
 func (s Status) complete() bool { return s == Acknowledged || s == Archived }
@@ -74,7 +76,8 @@ func (b Batch) malformed() bool {
 	return b.First < 0 || b.Last < b.First || b.Last == math.MaxInt64 || b.Status < Available || b.Status > Archived || b.Deliveries < 0
 }
 
-// hasEarlierStateThan reports whether b's delivery state comes before c's in the life of a record.
+// hasEarlierStateThan reports whether b's delivery state comes before c's in the lifecycle of a
+// record.
 func (b Batch) hasEarlierStateThan(c Batch) bool {
 	stage := [...]int{Available: 0, Acquired: 0, Archiving: 1, Acknowledged: 2, Archived: 2}
 	return cmp.Or(stage[b.Status]-stage[c.Status], int(b.Deliveries-c.Deliveries)) < 0
@@ -95,9 +98,9 @@ type State struct {
 	Complete         int32 // offsets from Start on that are acknowledged or archived; -1: unknown
 	Batches          []Batch
 	Locks            []Lock // those of the last write; Kafka has no such field
-	// UnseenEpoch is one more than the leader epoch of the last OpSave, or of the group's beginning;
-	// 0 if there was neither. The state covers no record that was appended in that epoch or later.
-	// Kafka has no such field.
+	// UnseenEpoch is one more than the leader epoch of the last OpSave, or than the leader epoch in
+	// which the group started; 0 if there was neither. The state covers no record that was appended
+	// in epoch UnseenEpoch or later. Kafka has no such field.
 	UnseenEpoch int32
 	Discarded   kctlmsg.DiscardedRecords // Kafka has no such field either
 }
@@ -126,7 +129,7 @@ const (
 	OpWrite                        // merges Start and Batches
 	OpDelete                       // removes the state unless its StateEpoch is newer
 	OpSummary                      // returns the state
-	OpEnsure                       // OpInitialize if there is no state, or one that lacks its Start
+	OpEnsure                       // OpInitialize if there is no state, or the state has no Start
 	OpClaim                        // OpRead that takes ownership, and fences every earlier reader
 	OpSave                         // OpWrite, accepted only from the current owner
 )
@@ -136,8 +139,9 @@ type Op struct {
 	Kind OpKind
 	Key  Key
 	State
-	// IsLatestEpoch says that the metadata has no newer leader epoch than this OpClaim. Such an operation
-	// also wins against a higher stored epoch, which an import from Kafka can leave behind.
+	// IsLatestEpoch indicates that the metadata has no newer leader epoch than that of this
+	// OpClaim. Such an operation also wins against a higher stored epoch, which an import from
+	// Kafka can leave behind.
 	IsLatestEpoch bool
 	// New marks an OpEnsure for a partition that the group has not read before, and Awaited one whose
 	// topic was created while members subscribed to it. Neither is sent to the store.
@@ -163,8 +167,9 @@ func (op *Op) Apply(old *State, now int64) (*State, error) {
 	return op.write(old, now)
 }
 
-// providesStartOffset reports whether an OpEnsure brings the start offset that a state lacks. An offset
-// from a later leader epoch would skip the records since the group began.
+// providesStartOffset reports whether an OpEnsure provides the start offset of a state that has
+// none. An offset from a later leader epoch does not qualify, because it would skip the records
+// produced since the group started.
 func (op *Op) providesStartOffset(s *State) bool {
 	return s.Start == NoStartOffset && op.Start > NoStartOffset && op.StateEpoch >= s.StateEpoch &&
 		(s.UnseenEpoch == 0 || s.UnseenEpoch == op.UnseenEpoch)
@@ -231,7 +236,7 @@ func (s *State) merged(update *State) *State {
 	next := *s
 	next.LeaderEpoch, next.Start = max(s.LeaderEpoch, update.LeaderEpoch), max(s.Start, update.Start)
 	next.Batches = overlay(next.Batches, normalize(update.Batches), next.Start)
-	// Of two counts with the same total, the one whose loss is dismissed is the later.
+	// If two counts have the same total, the one whose loss has been dismissed is the newer.
 	was, is := s.Discarded, update.Discarded
 	if cmp.Or(is.Records-was.Records, was.Deleted.Records-is.Deleted.Records) > 0 {
 		next.Discarded = is

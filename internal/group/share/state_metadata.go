@@ -17,23 +17,24 @@ import (
 // request.
 const verifyInterval = time.Minute
 
-// stateMetadata lists the partitions for which a group has a State. The states are stored in another
-// topic's log, so the ledger records each intended change first. After a failover, the next
-// coordinator completes the change.
+// stateMetadata lists the partitions for which a group has a State, like Kafka's
+// ShareGroupStatePartitionMetadata. The states are stored in another topic's log, so each intended
+// change is recorded here first. After a failover, the next coordinator completes the change.
 type stateMetadata struct {
 	names                     map[uuid.UUID]string
 	initializing, initialized membership.Partitions
 	deleting                  map[uuid.UUID]bool
-	// awaited names, in order, the topics that members have subscribed to since before their creation,
-	// until they have states. All their records are younger than the group.
+	// awaited lists, sorted, the topics that members subscribed to before they were created, until
+	// those topics have states. All their records are newer than the group.
 	awaited []string
 }
 
 // tagAwaited is far from Kafka's tags. Kafka skips it.
 const tagAwaited = 100
 
-// The requests that change the stored states. Sync and ResetOffsets are answered with []Op, which the caller carries out and then
-// reports with StatesSynced. The caller runs one such sequence per group at a time.
+// The requests that change the stored states. The response to SyncStates and ResetOffsets is an
+// []Op, which the caller carries out and then reports with StatesSynced. The caller runs one such
+// sequence per group at a time.
 type (
 	// SyncStates asks for the operations that are outstanding.
 	SyncStates struct {
@@ -44,8 +45,8 @@ type (
 	StatesSynced []Op
 	// ResetOffsets sets start offsets in an empty group. No operation may be outstanding.
 	ResetOffsets []PartitionOffset
-	// DeleteStates marks an empty group's share states of some topics for deletion by the next SyncStates. The
-	// answer is a map[string]uuid.UUID of the topics that had a state.
+	// DeleteStates marks an empty group's share states of some topics for deletion by the next
+	// SyncStates. The response is a map[string]uuid.UUID of the topics that had a state.
 	DeleteStates struct {
 		All    bool
 		Topics []string
@@ -79,7 +80,8 @@ func (g *Group) markAdded(s *group.Step, added []PartitionOffset) {
 	}
 }
 
-// noteAwaited renews the list of awaited topics. first says that the group had no member until now.
+// noteAwaited updates the list of awaited topics. first indicates that the group had no member
+// until now.
 func (g *Group) noteAwaited(first bool) {
 	l, missed := &g.stateMeta, map[string]bool{}
 	for _, name := range l.awaited {
@@ -262,8 +264,8 @@ func (l *stateMetadata) encode() []byte {
 	return w.Tags(tags[:]...)
 }
 
-// decodeStateMetadata returns an empty ledger for a missing or damaged value. Later heartbeats list the
-// partitions again, and the stored share states are kept.
+// decodeStateMetadata returns empty metadata for a missing or corrupt value. Later heartbeats list
+// the partitions again, and the stored share states are kept.
 func decodeStateMetadata(value []byte) stateMetadata {
 	l := stateMetadata{map[uuid.UUID]string{}, membership.Partitions{}, membership.Partitions{}, map[uuid.UUID]bool{}, nil}
 	r := codec.ReadValue(value)

@@ -120,7 +120,7 @@ func DecodeStateRecord(key, value []byte) (StateRecord, error) {
 	return r, errors.Join(k.Err, v.Err)
 }
 
-// decodeLocks leaves out malformed locks, which only makes their records come again.
+// decodeLocks leaves out malformed locks, which only causes their records to be redelivered.
 func decodeLocks(r *codec.Reader) (locks []Lock) {
 	for len(r.Rest) > 0 && r.Err == nil {
 		l := Lock{r.Int64(), r.Int64(), r.Int16(), r.String()}

@@ -33,10 +33,11 @@ type taskSlot struct {
 }
 
 // assignor places tasks by these rules, in this order of priority:
-//  1. a process holds at most one copy of a task.
-//  2. the members' numbers of stateful active tasks differ by at most one, and so do their numbers of all active tasks.
-//  3. the copies of a task differ in as many rack tags as possible.
-//  4. a task stays with its member, or else goes to a process that has its state.
+//  1. A process holds at most one replica (active or standby) of a task.
+//  2. The members' numbers of stateful active tasks differ by at most one, and so do their numbers
+//     of all active tasks.
+//  3. The replicas of a task differ in as many rack tags as possible.
+//  4. A task stays with its member, or else goes to a process that has its state.
 type assignor struct {
 	members []*candidate
 	placed  int
@@ -115,7 +116,7 @@ func membersOfSameProcesses(members []*candidate) (all []*candidate) {
 
 func (a *assignor) placeActive(slots []*taskSlot) {
 	total := a.placed + len(slots)
-	quota, extras := total/len(a.members), total%len(a.members) // the remainder: so many members may have one task more
+	quota, extras := total/len(a.members), total%len(a.members) // extras members may have one more task
 	for _, m := range a.members {
 		extras -= max(m.load-quota, 0)
 	}

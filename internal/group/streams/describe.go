@@ -9,13 +9,13 @@ import (
 	"github.com/karstlog/karst/internal/group/membership"
 )
 
-// Endpoint is where a process answers interactive queries.
+// Endpoint is the address at which a process serves interactive queries.
 type Endpoint struct {
 	Host string
 	Port uint16
 }
 
-// EndpointDirectory tells members where to send interactive queries.
+// EndpointDirectory lists the endpoints to which members send interactive queries.
 type EndpointDirectory struct {
 	// Epoch is positive. It is a hash of Hosts and not a counter, so that it keeps its meaning at
 	// another coordinator.
@@ -55,8 +55,8 @@ func (g *Group) currentDirectory() *EndpointDirectory {
 	return d
 }
 
-// addInputs adds the input partitions of tasks to a set. It skips the partitions that a
-// subtopology's smaller input topics lack.
+// addInputs adds the input partitions of tasks to a set. It skips the partitions that do not exist
+// in a subtopology's smaller input topics.
 func (g *Group) addInputs(to membership.Set[string], tasks Tasks) {
 	for id, partitions := range tasks {
 		for _, topic := range g.inputs[id] {
@@ -70,7 +70,7 @@ func (g *Group) addInputs(to membership.Set[string], tasks Tasks) {
 type Description struct {
 	State              group.State
 	Epoch, TargetEpoch int32
-	Topology           Topology // with the partition counts of internal topics, where they can be told
+	Topology           Topology // with the partition counts of internal topics, where they are known
 	Members            []MemberDescription
 }
 

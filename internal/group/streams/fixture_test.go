@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/group"
 )
 
-// fixture is the shell around one group. Writes and jobs wait until the test completes them.
+// fixture drives one group as the coordinator does. Writes and jobs wait until the test completes
+// them.
 type fixture struct {
 	t        testing.TB
 	settings config.StreamsGroup
@@ -113,7 +114,7 @@ func (r *fixture) send(h *Heartbeat) (resp *HeartbeatResponse, err error) {
 	return resp, err
 }
 
-// expect compares the answer's epoch, statuses and assignment.
+// expect checks the response's epoch, statuses and assignment.
 func (r *fixture) expect(h *Heartbeat, want string) *HeartbeatResponse {
 	r.t.Helper()
 	a, err := r.send(h)

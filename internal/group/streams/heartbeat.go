@@ -12,28 +12,30 @@ import (
 	"github.com/karstlog/karst/internal/group/membership"
 )
 
-// Heartbeat is a member's request. After the join, fields that are nil or empty mean "as before".
+// Heartbeat is a StreamsGroupHeartbeat request. After the member has joined, fields that are nil or
+// empty are unchanged.
 type Heartbeat struct {
 	membership.Caller
 	ClientInfo
 	RackID, ClientID, ClientHost string
-	RebalanceTimeout             time.Duration // negative: as before
+	RebalanceTimeout             time.Duration // negative: unchanged
 	Topology                     *Topology
 	Owned                        *Assignment
-	Shutdown                     bool // all members shall stop
+	Shutdown                     bool // asks all members to shut down
 }
 
-// HeartbeatResponse answers a Heartbeat. It shares memory with the group and must not be changed.
+// HeartbeatResponse is the response to a Heartbeat. It shares memory with the group and must not be
+// modified.
 type HeartbeatResponse struct {
 	Epoch          int32
 	Interval       time.Duration
 	Statuses       []Status
-	Assignment     *Assignment        // nil: as before
+	Assignment     *Assignment        // nil: unchanged
 	Directory      *EndpointDirectory // nil for a member that leaves
 	TopicsToCreate []InternalTopic    // the caller creates these topics
 }
 
-// Status tells a member of a condition that is not an error of its request.
+// Status notifies a member of a condition that is not an error of its request.
 type Status struct {
 	Code   StatusCode
 	Detail string
@@ -214,7 +216,7 @@ func (g *Group) reconcile(s *group.Step, m *member, owned taskRoles, conf *confi
 		Epoch: m.Epoch, Interval: g.HeartbeatInterval(s.Now, conf.HeartbeatInterval), Statuses: g.statuses(s.Now, m, conf),
 		Directory: g.currentDirectory(), TopicsToCreate: g.layout.missing,
 	}
-	// After a lost answer, a member reports its old tasks.
+	// After a lost response, a member reports its old tasks.
 	if changed || owned != nil && !owned.Equal(m.Assigned) {
 		a.Assignment = new(assignmentOf(m.Assigned))
 	}

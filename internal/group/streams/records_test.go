@@ -95,7 +95,7 @@ func TestGroupImportedFromKafkaKeepsItsTasks(t *testing.T) {
 	r.expect(nextHeartbeat(d.Members[1].MemberID, 4, nil), "5 active 0_1 1_1 2_1 standby 0_0 1_0 2_0")
 }
 
-// FuzzLoad replaces one record of a running group. Its members must still get answers.
+// FuzzLoad replaces one record of a running group. Its members must still get responses.
 func FuzzLoad(f *testing.F) {
 	records := kafkaRecords(f)
 	for i, r := range records {

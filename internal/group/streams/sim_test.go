@@ -12,8 +12,9 @@ import (
 	"github.com/karstlog/karst/internal/group"
 )
 
-// TestSimulation runs stream threads through crashes, pauses, lost answers, failovers and changes of topics and settings.
-// It judges by what the threads believe they own. SIM_SEEDS sets the number of seeds.
+// TestSimulation runs stream threads through crashes, stalls, lost responses, failovers and changes
+// of topics and settings. It checks the tasks that the threads believe they own. SIM_SEEDS sets the
+// number of seeds.
 //
 // One member runs a task as active, and one member per process holds its state, also across
 // failovers.
@@ -38,11 +39,11 @@ type sim struct {
 	committed map[int32]int64 // the newest acknowledged offset by partition of "words"
 }
 
-// thread is a member as the Java client behaves.
+// thread is a member that behaves like the Java client.
 type thread struct {
 	id, instance, process string
 	epoch                 int32
-	owned, received       taskRoles // it starts new tasks at once, and takes time to close old ones
+	owned, received       taskRoles // it starts new tasks immediately, and takes time to close old ones
 	report, waiting       bool
 	pausedUntil           time.Duration
 }

@@ -1,11 +1,12 @@
-// Package streams decides for the groups of Kafka Streams applications (KIP-1071). Members bring their topology. The group
-// derives the tasks and the internal topics from it, and assigns active and standby tasks. Package membership does the rest.
+// Package streams implements group.Membership for Kafka Streams applications (KIP-1071). Members
+// send their topology. The group derives the tasks and the internal topics from it, and assigns
+// active and standby tasks. Package membership handles sessions, epochs and reconciliation.
 //
 // Invariants:
-//  1. at most one member runs a task as active.
-//  2. at most one member of a process holds a task, because they share the state directory.
-//  3. no task is assigned before all topics of the topology exist with the right partition counts.
-//  4. all members run the same topology.
+//  1. At most one member runs a task as active.
+//  2. At most one member of a process holds a task, because they share the state directory.
+//  3. No task is assigned before all topics of the topology exist with the right partition counts.
+//  4. All members run the same topology.
 //
 // The package is pure.
 package streams
@@ -76,7 +77,8 @@ type Group struct {
 	shutdownBy string        // the member that asked the application to stop
 }
 
-// Load builds a group from its records. If the topology is unreadable, the members have to rejoin and bring it again.
+// Load builds a group from its records. If the topology is unreadable, the members have to rejoin
+// and send it again.
 func Load(env Env, now group.Now, rs group.Records) *Group {
 	epoch, basis := decodeGroup(codec.ReadValue(rs[group.Key{Type: typeGroup}]))
 	g := &Group{env: env, basis: basis}
@@ -147,7 +149,7 @@ func (g *Group) refreshBasis(conf *config.StreamsGroup) bool {
 	return old.topicsHash != g.basis.topicsHash || !slices.Equal(old.settings, g.basis.settings)
 }
 
-// mustWaitForTask reports whether a member must wait for a task. It gives the same answer for a
+// mustWaitForTask reports whether a member must wait for a task. It returns the same result for a
 // task's state and its input (see taskRole), so that a member gets both together.
 func (g *Group) mustWaitForTask(m *member, k taskRole, partition int32) bool {
 	input := inputRole(k.subtopology)

@@ -21,10 +21,10 @@ type Tasks = membership.Set[string]
 // that it reads as standby tasks.
 type Assignment struct{ Active, Standby Tasks }
 
-// taskRole is the key under which the roster tracks tasks. A standby task needs the task's local
-// state, which one member per process may hold. An active task also needs the task's input, which
-// one member of the group may hold. A task that changes its role thus keeps its state open: a
-// promoted standby does not restore from the beginning.
+// taskRole is the key under which the membership.Tracker tracks tasks. A standby task needs the
+// task's local state, which one member per process may hold. An active task also needs the task's
+// input, which one member of the group may hold. A task that changes its role thus keeps its state
+// open: a promoted standby does not restore from the beginning.
 type taskRole struct {
 	subtopology string
 	input       bool
@@ -35,7 +35,8 @@ type taskRoles = membership.Set[taskRole]
 func inputRole(subtopology string) taskRole { return taskRole{subtopology, true} }
 func stateRole(subtopology string) taskRole { return taskRole{subtopology, false} }
 
-// taskRoles converts an assignment to the roster's form. It returns nil for a nil assignment.
+// taskRoles converts an assignment to the form that the membership.Tracker uses. It returns nil for
+// a nil assignment.
 func (a *Assignment) taskRoles() taskRoles {
 	if a == nil {
 		return nil

@@ -6,10 +6,11 @@ import (
 	"slices"
 )
 
-// ErrInvalidTopology refuses a topology that no set of topics could satisfy.
+// ErrInvalidTopology is the error for a topology that no set of topics could satisfy.
 var ErrInvalidTopology = errors.New("invalid topology")
 
-// Topology says which topics the parts of an application read and write. It does not change once a Group has it.
+// Topology describes which topics the parts of an application read and write. It does not change
+// once a Group has it.
 type Topology struct {
 	Epoch         int32
 	Subtopologies []Subtopology
@@ -36,7 +37,8 @@ type InternalTopic struct {
 // KeyValue is a setting or a client tag.
 type KeyValue struct{ Key, Value string }
 
-// Copartition names, by their indexes in the subtopology, inputs that need the same number of partitions.
+// Copartition lists, by their indexes in the subtopology, inputs that need the same number of
+// partitions.
 type Copartition struct{ Sources, RepartitionSources []int16 }
 
 func (s *Subtopology) inputs() []string {

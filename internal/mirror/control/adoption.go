@@ -20,8 +20,8 @@ import (
 const adoptionCheckInterval = 500 * time.Millisecond
 
 // listWithOrigins lists the source's topics, and then asks the source what it has copied from this
-// cluster, so that the answer covers every listed topic. If the source cannot tell now, as without
-// a controller, its last answer is used.
+// cluster, so that the origins cover every listed topic. If the source cannot report its origins
+// now, for example because it has no controller, its last response is used.
 func (s *Service) listWithOrigins(ctx context.Context, source *source, m *metadata.Mirror, checkPermissions bool,
 ) (sourceListing, error) {
 	l, err := source.listTopics(ctx, m, checkPermissions)
@@ -39,7 +39,7 @@ func (s *Service) listWithOrigins(ctx context.Context, source *source, m *metada
 	return l, nil
 }
 
-// applyOrigins removes the topics that are only the source's copies of this cluster's, so that
+// applyOrigins removes the topics that the source is itself mirroring from this cluster, so that
 // nothing is copied back to where it came from.
 func (l *sourceListing) applyOrigins(origins mirror.Origins, m *metadata.Mirror) {
 	before := len(l.topics)
@@ -70,7 +70,8 @@ func (s *source) loadStarts(ctx context.Context, im *metadata.Image, topics []mi
 	}
 }
 
-// originsNotes says what a request leaves out because the source has copied it from here.
+// originsNotes reports the topics that a request omits because the source is mirroring them from
+// this cluster.
 func originsNotes(found sourceListing) (notes []kctlmsg.MirrorNote) {
 	if found.copiedFromHere > 0 {
 		notes = append(notes, kctlmsg.MirrorNote{Text: fmt.Sprintf("%d of the source's topics are not copied, "+
@@ -94,9 +95,9 @@ func (p *poller) checkAdoptions(ctx context.Context, m *metadata.Mirror) bool {
 	return true
 }
 
-// replaceTopics deletes the local topics that the source has replaced, and copies the new ones. If
-// it is interrupted in between, the poller creates them, as it does every copy that was deleted
-// here.
+// replaceTopics deletes the local topics that were recreated at the source, and mirrors the new
+// ones. If it is interrupted in between, the poller creates them, as it does for every mirror topic
+// that was deleted locally.
 func (s *Service) replaceTopics(ctx context.Context, t mirror.Target, topics []*metadata.Topic) error {
 	var ids []uuid.UUID
 	chosen := map[string]mirror.LocalOverrides{}

@@ -19,7 +19,7 @@ const (
 	maxCutoverTimeout     = 30 * 24 * time.Hour
 )
 
-// decision works out how a request changes the topics that it names.
+// decision determines how a request changes the topics that it specifies.
 type decision func(mirror.Target) (mirror.Action, error)
 
 // Change serves a request that changes a mirror.
@@ -76,7 +76,8 @@ func (s *Service) decideAndPropose(ctx context.Context, q kctlmsg.ChangeMirrorRe
 	return a.Response, nil
 }
 
-// delete deletes a mirror. It asks the source only in order not to warn of a freeze that is over.
+// delete deletes a mirror. It queries the source only to avoid warning of a freeze that has already
+// been lifted.
 func (s *Service) delete(ctx context.Context, q kctlmsg.ChangeMirrorRequest, m *metadata.Mirror,
 ) (kctlmsg.ChangeMirrorResponse, error) {
 	var lifted []string
@@ -87,8 +88,9 @@ func (s *Service) delete(ctx context.Context, q kctlmsg.ChangeMirrorRequest, m *
 	return s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) { return t.Delete(lifted...) })
 }
 
-// alter changes a mirror's settings. It refuses new connection settings with which the source
-// cannot be reached, or that lead to another cluster. Filters can be changed without the source.
+// alter changes a mirror's settings. It rejects new connection settings with which the source
+// cannot be reached, or that lead to another cluster. Filters can be changed while the source is
+// unreachable.
 func (s *Service) alter(ctx context.Context, q kctlmsg.ChangeMirrorRequest, m *metadata.Mirror,
 ) (kctlmsg.ChangeMirrorResponse, error) {
 	settings, err := s.mergeAndEncryptSettings(m.Settings, q.Settings)
@@ -138,7 +140,7 @@ func (s *Service) addTopics(ctx context.Context, name string, found sourceListin
 }
 
 // resume resumes a mirror or some of its topics. It succeeds even if the source is unreachable; the
-// poller then adds the missing topics once the source answers.
+// poller then adds the missing topics once the source responds.
 func (s *Service) resume(ctx context.Context, q kctlmsg.ChangeMirrorRequest) (kctlmsg.ChangeMirrorResponse, error) {
 	resp, err := s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
 		a, err := t.Resume()
@@ -160,8 +162,8 @@ func (s *Service) resume(ctx context.Context, q kctlmsg.ChangeMirrorRequest) (kc
 	return s.addTopics(ctx, q.Name, found, resp)
 }
 
-// failover ends the copy at once. It first asks the local leaders for the lag and the open
-// transactions, because they forget what they know of the source when the copy ends.
+// failover ends mirroring immediately. It first asks the local leaders for the lag and the open
+// transactions, because they discard what they know about the source when mirroring ends.
 func (s *Service) failover(ctx context.Context, q kctlmsg.ChangeMirrorRequest, whole mirror.Target,
 ) (kctlmsg.ChangeMirrorResponse, error) {
 	gathered, _ := s.gatherBrokerReports(ctx, whole.Image, whole.Mirror, true)
@@ -230,12 +232,12 @@ func (s *Service) recoverFailed(ctx context.Context, q kctlmsg.ChangeMirrorReque
 	return resp, nil
 }
 
-// offsetSyncTimeout bounds the wait of a recovery for the offsets of groups.
+// offsetSyncTimeout bounds how long a recovery waits for the group offsets to be copied.
 const offsetSyncTimeout = 5 * time.Second
 
-// syncOffsetsNow copies the offsets of groups at once, and reports whether that has succeeded.
-// After a recovery they may point past the log's end, and a failover before the poller's next round
-// would make those groups skip records.
+// syncOffsetsNow copies the group offsets immediately, and reports whether that has succeeded.
+// After a recovery they may point past the end of the log, and a failover before the poller's next
+// round would make those groups skip records.
 func (s *Service) syncOffsetsNow(ctx context.Context, name string, source *source) bool {
 	ctx, cancel := context.WithTimeout(ctx, offsetSyncTimeout)
 	defer cancel()
@@ -247,9 +249,9 @@ func (s *Service) syncOffsetsNow(ctx context.Context, name string, source *sourc
 const verifyTimeout = 3 * time.Second
 
 // verifiedProgress returns the leaders' progress once they have compared the request's partitions
-// with the source, and have seen the given log starts of the source. Without that, a command that
-// follows `kctl mirror create` or a trim at once would decide on nothing. If the wait runs out, a
-// note names a partition that is still unchecked.
+// with the source, and have seen the given log start offsets of the source. Without this wait, a
+// command that immediately follows `kctl mirror create` or a trim would have no information to
+// decide on. If the wait times out, a note identifies a partition that is still unverified.
 func (s *Service) verifiedProgress(ctx context.Context, q kctlmsg.ChangeMirrorRequest,
 	starts map[mirror.TopicPartition]int64,
 ) (mirror.ProgressMap, []kctlmsg.MirrorNote) {

@@ -1,6 +1,10 @@
-// Package control does a mirror's work other than copying records. On the controller it polls each
-// mirror's source and carries out cut-overs. On every broker it serves the requests of users, and
-// gathers the status from the partitions' leaders. Package mirror makes the decisions.
+// Package control is the control plane of mirroring: it does everything except fetch records.
+// Package mirror makes the decisions, and this package does the I/O for them.
+//
+// Every broker runs a Service, which serves users' requests to create, change and inspect mirrors,
+// and gathers the status from the partition leaders. On the controller, the Service also runs one
+// poller for each mirror. The poller polls the source for new topics and changed settings, has
+// package metasync copy group offsets, ACLs and quotas, and carries out cutovers.
 package control
 
 import (
@@ -55,7 +59,7 @@ type Options struct {
 type Service struct {
 	o           Options
 	truncations truncations
-	observing   sync.Mutex // held by Missing; nobody waits for it
+	observing   sync.Mutex // held by FindMissing; nobody waits for it
 	mu          struct {
 		sync.Mutex
 		pollers map[string]*poller // by the mirror's name; only Run changes the map
@@ -180,7 +184,7 @@ func (s *Service) diffTopics(v controller.View, m *metadata.Mirror, found source
 }
 
 // syncTopics creates and updates the mirror's topics to match the given topics of the source. That
-// can take several commands. It returns the differences from which the last command was built.
+// can take several commands. It returns the diff from which the last command was built.
 func (s *Service) syncTopics(ctx context.Context, name string, found sourceListing, adopt bool,
 ) (d mirror.TopicDiff, err error) {
 	for d.HasMore = true; d.HasMore && err == nil; {

@@ -34,7 +34,8 @@ type fixture struct {
 	stop    func() // ends the service
 }
 
-// newFixture has no mirror yet. Its source has the topic t, with three records in one partition.
+// newFixture returns a fixture without a mirror. Its source has the topic t, with three records in
+// one partition.
 func newFixture(t *testing.T) *fixture { return newFixtureWith(t, nil) }
 
 // newFixtureWith is newFixture with some broker settings.
@@ -47,7 +48,7 @@ func newFixtureWith(t *testing.T, settings map[string]string) *fixture {
 	return r
 }
 
-// start runs a service that remembers nothing, as a new controller does.
+// start runs a service without any in-memory state, as a new controller does.
 func (r *fixture) start() {
 	r.service = control.New(control.Options{
 		Self: mirrortest.BrokerID, Config: r.Config.Mirror, Quorum: r.Quorum, Cluster: r.Cluster, Replicas: r.Replicas,
@@ -64,7 +65,7 @@ func (r *fixture) create(dryRun bool) (kctlmsg.MirrorPlan, error) {
 	})
 }
 
-// mirror creates the mirror, and waits for the copy of t.
+// mirror creates the mirror, and waits until t has been copied.
 func (r *fixture) mirror() *fixture {
 	r.t.Helper()
 	if _, err := r.create(false); err != nil {

@@ -79,7 +79,8 @@ func (s *Service) Create(ctx context.Context, q kctlmsg.CreateMirrorRequest) (kc
 	return plan, err
 }
 
-// excludeBrokerTopics takes mirror.BrokerTopicsToExclude out of a new mirror, and says so.
+// excludeBrokerTopics excludes the topics of mirror.BrokerTopicsToExclude from a new mirror, and
+// returns a note about them.
 func (s *source) excludeBrokerTopics(m *metadata.Mirror, found *sourceListing) []kctlmsg.MirrorNote {
 	names := mirror.BrokerTopicsToExclude(topicNames(found.topics), m.Settings)
 	if len(names) == 0 {
@@ -120,7 +121,7 @@ func (s *Service) mergeAndEncryptSettings(stored, changes map[string]string) (ma
 	if err == nil {
 		err = mirror.CheckFilterChanges(stored, changes)
 	}
-	if err == nil && sealed[clientauth.TokenEndpoint] != stored[clientauth.TokenEndpoint] { // a mirror keeps the URL that it has
+	if err == nil && sealed[clientauth.TokenEndpoint] != stored[clientauth.TokenEndpoint] { // an existing mirror may keep its current URL
 		err = s.checkTokenURL(sealed)
 	}
 	if err != nil {
@@ -146,10 +147,10 @@ func (s *Service) checkTokenURL(settings map[string]string) error {
 		"brokers, and restart them", clientauth.TokenEndpoint)
 }
 
-// describeSource connects to a mirror's source for one request of a user, and lists its topics.
-// Unless it returns an error, the caller closes the client. It reads the settings of the topics
-// that have no copy yet, as many as sourceTimeout allows; the controller's poller adds the rest
-// later. With checkPermissions, it sets Problem on each topic that the mirror's user may not read.
+// describeSource connects to a mirror's source for one user request, and lists its topics. Unless
+// it returns an error, the caller closes the client. It reads the settings of the topics that are
+// not mirrored yet, as many as sourceTimeout allows; the controller's poller adds the rest later.
+// With checkPermissions, it sets Problem on each topic that the mirror's user may not read.
 func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, checkPermissions bool,
 ) (*source, sourceListing, error) {
 	source, err := s.connect(m.MirrorHeader)
@@ -175,7 +176,7 @@ func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, checkP
 		}
 		return known
 	})
-	_ = source.loadTopicSettings(ctx, added) // the poller tries again, and reports a lasting error
+	_ = source.loadTopicSettings(ctx, added) // the poller retries, and reports a persistent error
 	source.loadStarts(ctx, im, added)
 	for _, t := range added {
 		listed, _ := found.topic(t.Name)
@@ -192,7 +193,7 @@ func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, checkP
 }
 
 // addSizesAndPermissions adds to the plan how much there is to copy, and which permissions the
-// mirror's user lacks.
+// mirror's user is missing.
 func (s *Service) addSizesAndPermissions(ctx context.Context, source *source, m *metadata.Mirror, found sourceListing,
 	plan *kctlmsg.MirrorPlan,
 ) {

@@ -14,42 +14,44 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// The controller carries out a cut-over in rounds. Each round goes through the steps below from the
-// first, and stops at a step that has to wait. The current step is not stored, and every step can
-// be repeated, so it does not matter at which one an earlier controller stopped.
+// The controller carries out a cutover in rounds. Each round goes through the steps below from the
+// first one, and stops at a step that has to wait. The current step is not stored, and every step
+// is idempotent, so it does not matter where an earlier controller stopped.
 //
-//  1. The source's topics and settings have been polled since the request. The source has stopped
-//     growing, the copy has all its records, and the groups that read them have no members there.
-//  2. Log starts that were waiting for the delete delay are applied.
-//  3. If a freeze was requested: each topic's max.message.bytes is stored here, then lowered at
-//     the source, and the change is given time to reach all of the source's brokers. If the
-//     source refuses or ignores it for any topic, the cut-over is given up.
-//  4. Group offsets, ACLs and quotas are copied once more.
-//  5. The freeze and the offsets are checked again, and one command ends the copy of all topics.
+//  1. Check that the source's topics and settings have been polled since the request, that the
+//     source has stopped growing, that the mirror topics have all its records, and that the groups
+//     that consume them have no members at the source.
+//  2. Apply the log start offsets that were waiting for the delete delay.
+//  3. If a freeze was requested, store each topic's max.message.bytes locally, lower it at the
+//     source, and allow time for the change to reach all of the source's brokers. If the source
+//     rejects or ignores the change for any topic, abandon the cutover.
+//  4. Copy group offsets, ACLs and quotas once more.
+//  5. Check the freeze and the end offsets again, and end the mirroring of all topics with one
+//     command.
 
 const (
 	cutoverInterval = 100 * time.Millisecond
-	// costlyCheckInterval is the time between two checks of the source's groups, or two polls of its
-	// topics, while a cut-over waits. Those requests are expensive for the source.
+	// costlyCheckInterval is the time between two checks of the source's groups, or two polls of
+	// its topics, while a cutover waits. Those requests are expensive for the source.
 	costlyCheckInterval = time.Second
-	// unfreezeTimeout bounds one attempt to lift a freeze, so that a source which does not answer cannot
-	// keep a cut-over from timing out.
+	// unfreezeTimeout bounds one attempt to lift a freeze, so that an unresponsive source cannot
+	// prevent a cutover from timing out.
 	unfreezeTimeout = 5 * time.Second
-	// freezeVisibleTimeout is how long the source may take to show a freeze that it has accepted.
+	// freezeVisibleTimeout is how long the source may take to report a freeze that it has accepted.
 	freezeVisibleTimeout = 5 * time.Second
 )
 
-// cutovers carries out a mirror's cut-overs. It holds the state that the poller's main goroutine
+// cutovers carries out a mirror's cutovers. It holds the state that the poller's main goroutine
 // keeps between two attempts to complete them.
 type cutovers struct {
 	*poller
 	checker    mirror.CutoverChecker
 	frozenAt   map[string]time.Time // by topic, when the source first showed it as frozen
-	acceptedAt map[string]time.Time // by topic, when it accepted a freeze that it has not shown since
-	// polledFor has the cut-overs for which the source's topics were polled. A cut-over is identified
+	acceptedAt map[string]time.Time // by topic, when the source accepted a freeze that is not visible yet
+	// polledFor has the cutovers for which the source's topics were polled. A cutover is identified
 	// by its deadline.
 	polledFor map[time.Time]bool
-	// active has a note for each consumer group that blocked the cut-over at the last check.
+	// active has a note for each consumer group that blocked the cutover at the last check.
 	// costlyCheckAt is the time of that check.
 	active        []kctlmsg.MirrorNote
 	costlyCheckAt time.Time
@@ -59,7 +61,7 @@ func deadline(t mirror.Target) time.Time { return time.UnixMilli(t.Topics[0].Dea
 
 func expired(t mirror.Target) bool { return time.Now().After(deadline(t)) }
 
-// advance runs one round of each cut-over, gives up those that have timed out, and lifts freezes
+// advance runs one round of each cutover, abandons those that have timed out, and lifts freezes
 // that are no longer wanted. It returns true if it should be called again soon.
 func (c *cutovers) advance(ctx context.Context) bool {
 	im := c.s.o.Quorum.Image()
@@ -104,8 +106,8 @@ func (c *cutovers) advance(ctx context.Context) bool {
 
 func waitingNote(text string) []kctlmsg.MirrorNote { return []kctlmsg.MirrorNote{{Text: text}} }
 
-// round goes through the steps of one cut-over. It returns what the cut-over has to wait for, or
-// nothing if the copy has ended.
+// round goes through the steps of one cutover. It returns what the cutover has to wait for, or
+// nothing if mirroring has ended.
 func (c *cutovers) round(ctx context.Context, t mirror.Target) ([]kctlmsg.MirrorNote, error) {
 	readiness, source, err := c.checkReadiness(ctx, t)
 	if err != nil || len(readiness.Waiting) > 0 {
@@ -133,8 +135,8 @@ func (c *cutovers) round(ctx context.Context, t mirror.Target) ([]kctlmsg.Mirror
 	return c.endMirroring(ctx, t)
 }
 
-// checkReadiness is step 1 of a cut-over. It reads the source's end offsets before it polls the
-// topics, so that the time of the poll counts towards mirror.QuietPeriod.
+// checkReadiness is step 1 of a cutover. It reads the source's end offsets before it polls the
+// topics, so that the duration of the poll counts towards mirror.QuietPeriod.
 func (c *cutovers) checkReadiness(ctx context.Context, t mirror.Target,
 ) (v mirror.Readiness, source sourceListing, err error) {
 	observed, source, err := c.s.observeBothClusters(ctx, c.source, t)
@@ -176,8 +178,8 @@ func (s *Service) observeBothClusters(ctx context.Context, source *source, t mir
 	return observed, l, nil
 }
 
-// sourceHasMore reports whether the source has topics or partitions that belong to the cut-over and
-// do not exist here yet.
+// sourceHasMore reports whether the source has topics or partitions that belong to the cutover and
+// do not exist locally yet.
 func sourceHasMore(t mirror.Target, source sourceListing) bool {
 	return slices.ContainsFunc(source.topics, func(s mirror.SourceTopic) bool {
 		mt, known := t.Mirror.Topic(s.Name)
@@ -189,7 +191,7 @@ func sourceHasMore(t mirror.Target, source sourceListing) bool {
 	})
 }
 
-// rejectedTopics returns the topics of a cut-over that the last poll could not copy.
+// rejectedTopics returns the topics of a cutover that the last poll could not mirror.
 func (c *cutovers) rejectedTopics(t mirror.Target) []kctlmsg.MirrorNote {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -199,8 +201,8 @@ func (c *cutovers) rejectedTopics(t mirror.Target) []kctlmsg.MirrorNote {
 	})
 }
 
-// changeCutover calls decide with the cut-over t as the current metadata has it, and proposes the
-// result. It does nothing if t has been cancelled or replaced by another cut-over.
+// changeCutover calls decide with the current state of the cutover t in the metadata, and proposes
+// the result. It does nothing if t has been cancelled or replaced by another cutover.
 func (p *poller) changeCutover(ctx context.Context, t mirror.Target, decide func(mirror.Target) metadata.AlterMirror,
 ) error {
 	return p.s.proposeChange(ctx, p.name, nil, func(v controller.View, whole mirror.Target) (metadata.AlterMirror, error) {
@@ -214,8 +216,8 @@ func (p *poller) changeCutover(ctx context.Context, t mirror.Target, decide func
 	})
 }
 
-// applyDeletions is step 2 of a cut-over: it tells the leaders to apply the source's log starts
-// now.
+// applyDeletions is step 2 of a cutover: it instructs the leaders to apply the source's log start
+// offsets now.
 func (c *cutovers) applyDeletions(ctx context.Context, t mirror.Target) error {
 	return c.changeCutover(ctx, t, func(t mirror.Target) metadata.AlterMirror {
 		topics := slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return mt.ApplyDeletions })
@@ -223,9 +225,9 @@ func (c *cutovers) applyDeletions(ctx context.Context, t mirror.Target) error {
 	})
 }
 
-// freeze is step 3 of a cut-over. It reports whether the source has shown all topics as frozen for
-// mirror.FreezePropagationDelay. A topic's max.message.bytes is changed at the source only after the old
-// value is stored in the metadata, so that any later controller can restore it.
+// freeze is step 3 of a cutover. It reports whether the source has reported all topics as frozen
+// for at least mirror.FreezePropagationDelay. A topic's max.message.bytes is changed at the source
+// only after the old value is stored in the metadata, so that any later controller can restore it.
 func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source sourceListing) (settled bool, err error) {
 	topics := slices.DeleteFunc(slices.Clone(t.Topics), func(mt *metadata.MirrorTopic) bool { return !mt.Freeze })
 	atSource, askedAt := source.sourcesOf(topics), time.Now()
@@ -270,14 +272,14 @@ func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source sourceLis
 	return settled && !failpoint.Paused("cutover-check", c.name), nil
 }
 
-// freezeRejectedError ends a cut-over before its deadline, because the clients are stopped, and
+// freezeRejectedError ends a cutover before its deadline, because the clients are stopped, and
 // waiting would not help.
 type freezeRejectedError string
 
 func (e freezeRejectedError) Error() string { return string(e) }
 
-// requestFreeze sets limits that the source did not show when it was asked at the given time. It
-// returns the topics for which the source refuses or ignores them.
+// requestFreeze sets the limits that the source did not report when its settings were read at
+// askedAt. It returns the topics for which the source rejects or ignores the limit.
 func (c *cutovers) requestFreeze(ctx context.Context, limits []sizeLimit, askedAt time.Time,
 ) (mirror.FreezeRejections, error) {
 	rejections, err := c.source.setMaxMessageBytes(ctx, limits, false)
@@ -294,8 +296,8 @@ func (c *cutovers) requestFreeze(ctx context.Context, limits []sizeLimit, askedA
 	return rejections, nil
 }
 
-// endMirroring is step 5 of a cut-over. It checks the conditions once more on the same metadata image
-// that the command is built from, so the command fails if the mirror changes in between.
+// endMirroring is step 5 of a cutover. It checks the conditions once more on the same metadata
+// image that the command is built from, so the command fails if the mirror changes in between.
 func (c *cutovers) endMirroring(ctx context.Context, t mirror.Target) (waiting []kctlmsg.MirrorNote, err error) {
 	observed, source, err := c.s.observeBothClusters(ctx, c.source, t)
 	if err != nil {
@@ -321,8 +323,8 @@ func (c *cutovers) endMirroring(ctx context.Context, t mirror.Target) (waiting [
 	return waiting, err
 }
 
-// abandonCutover cancels a cut-over that has reached its deadline or cannot freeze the source. thawed are
-// the topics whose freeze the caller has already lifted.
+// abandonCutover cancels a cutover that has reached its deadline or cannot freeze the source.
+// unfrozen lists the topics whose freeze the caller has already lifted.
 func (p *poller) abandonCutover(ctx context.Context, t mirror.Target, unfrozen []*metadata.MirrorTopic) {
 	p.mu.Lock()
 	if len(p.mu.waiting) == 0 {
@@ -344,8 +346,8 @@ func (p *poller) abandonCutover(ctx context.Context, t mirror.Target, unfrozen [
 	}
 }
 
-// unfreeze lifts the freeze at the source after a cut-over was cancelled or given up, and returns the
-// topics for which that succeeded. The poller tries the others again in its next round.
+// unfreeze lifts the freeze at the source after a cutover was cancelled or abandoned, and returns
+// the topics for which that succeeded. The poller retries the others in its next round.
 func (c *cutovers) unfreeze(ctx context.Context, topics []*metadata.MirrorTopic) []*metadata.MirrorTopic {
 	topics = slices.DeleteFunc(slices.Clone(topics), func(mt *metadata.MirrorTopic) bool { return !mt.Frozen })
 	if len(topics) == 0 {

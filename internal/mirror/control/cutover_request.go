@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// cutover starts a cut-over, or refuses it at once if waiting could not help. It reads the source's
-// topics first, so that the cut-over includes topics that were created there a moment ago.
+// cutover starts a cutover, or rejects it immediately if waiting could not help. It reads the
+// source's topics first, so that the cutover includes topics that were created there a moment ago.
 func (s *Service) cutover(ctx context.Context, q kctlmsg.ChangeMirrorRequest, m *metadata.Mirror,
 ) (kctlmsg.ChangeMirrorResponse, error) {
 	if q.TimeoutMs < 0 || q.TimeoutMs > maxCutoverTimeout.Milliseconds() {
@@ -36,7 +36,7 @@ func (s *Service) cutover(ctx context.Context, q kctlmsg.ChangeMirrorRequest, m 
 	}
 	var progress mirror.ProgressMap
 	if seen.starts != nil {
-		progress, _ = s.verifiedProgress(ctx, q, seen.starts) // the cut-over itself waits for the others
+		progress, _ = s.verifiedProgress(ctx, q, seen.starts) // the cutover itself waits for unverified partitions
 	} else {
 		gathered, _ := s.gatherBrokerReports(ctx, s.o.Quorum.Image(), m, false)
 		progress = gathered.Progress
@@ -61,7 +61,7 @@ func (s *Service) cutover(ctx context.Context, q kctlmsg.ChangeMirrorRequest, m 
 		if q.DryRun {
 			unconfirmed = cmp.Or(unconfirmed, keepsLess)
 		} else {
-			err = cmp.Or(err, keepsLess, redelivers) // kctl's question about the deletions does not cover them
+			err = cmp.Or(err, keepsLess, redelivers) // kctl's prompt about the deletions does not cover them
 		}
 		a.Response.Notes = slices.Concat(a.Response.Notes, seen.notes, retentionNotes, t.LogStartNotes(progress))
 		switch {
@@ -82,9 +82,9 @@ func (s *Service) cutover(ctx context.Context, q kctlmsg.ChangeMirrorRequest, m 
 	return resp, err
 }
 
-// cutoverBlockers returns what a cut-over would have to wait for now, for a dry run. It observes
-// the source twice, a little more than mirror.QuietPeriod apart, to see whether the source still
-// grows.
+// cutoverBlockers returns what a cutover would have to wait for now, for a dry run. It observes the
+// source twice, a little more than mirror.QuietPeriod apart, to see whether the source is still
+// growing.
 func (s *Service) cutoverBlockers(ctx context.Context, t mirror.Target) []kctlmsg.MirrorNote {
 	t.Topics = slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return !mt.State.IsFetching() })
 	source, err := s.connect(t.Mirror.MirrorHeader)
@@ -112,25 +112,25 @@ func (s *Service) cutoverBlockers(ctx context.Context, t mirror.Target) []kctlms
 	return append(active, readiness.Waiting...)
 }
 
-// cutoverPrecheck is what a request for a cut-over has read from the source. It is empty if the source
-// did not answer.
+// cutoverPrecheck is what a cutover request has read from the source. It is empty if the source did
+// not respond.
 type cutoverPrecheck struct {
 	starts map[mirror.TopicPartition]int64
 	polled []metadata.MirrorTopic // the mirror's entries that the source's settings change
-	notes  []kctlmsg.MirrorNote   // about the trial of the freeze
+	notes  []kctlmsg.MirrorNote   // about the validation of the freeze
 	lifted []string               // the stopped topics that are no longer frozen
 }
 
-// prepareCutover adds the source's newest topics to the mirror. It returns an error if a topic of a
-// whole-mirror cut-over cannot be copied, if the source has gone on in a topic whose copy has
-// ended, or if it would refuse the requested freeze.
+// prepareCutover adds the source's newest topics to the mirror. It returns an error if a topic in a
+// cutover of the whole mirror cannot be copied, if a topic whose mirroring has ended has late
+// writes at the source, or if the source would reject the requested freeze.
 func (s *Service) prepareCutover(ctx context.Context, q kctlmsg.ChangeMirrorRequest, m *metadata.Mirror,
 ) (seen cutoverPrecheck, err error) {
 	source, found, err := s.describeSource(ctx, m, false)
 	if err != nil && q.DryRun && q.Freeze && !m.State.Ended() {
 		return seen, rejected("cannot test whether the source can be frozen: %v", err)
 	} else if err != nil {
-		return seen, nil // the cut-over itself waits for the source, and reports that it is unreachable
+		return seen, nil // the cutover itself waits for the source, and reports that it is unreachable
 	}
 	defer source.client.Close()
 	lifted := source.unfrozenTopics(ctx, m)
@@ -141,7 +141,7 @@ func (s *Service) prepareCutover(ctx context.Context, q kctlmsg.ChangeMirrorRequ
 	reading, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 	seen.starts = source.offsets(reading, found.topics, earliest, readUncommitted)
-	_ = source.loadTopicSettings(reading, found.topics) // for the others, the last poll's are used
+	_ = source.loadTopicSettings(reading, found.topics) // unread topics use the last poll's settings
 	v := s.o.Cluster.View()
 	now, err := mirror.ResolveTarget(v.Image, q.Name, nil) // a poll may have added a topic since m was read
 	if err != nil {

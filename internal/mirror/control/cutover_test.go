@@ -75,7 +75,7 @@ func TestCancelledFreezeRestoresTheSettingsOfTheSource(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		settings map[string]string
-		oldKafka bool // it lacks IncrementalAlterConfigs
+		oldKafka bool // it does not support IncrementalAlterConfigs
 	}{
 		"limit of its own": {settings: map[string]string{mirror.MaxMessageBytes: "5000"}},
 		"no limit":         {settings: map[string]string{"retention.ms": "-1"}},
@@ -88,7 +88,8 @@ func TestCancelledFreezeRestoresTheSettingsOfTheSource(t *testing.T) {
 				if c.oldKafka {
 					delete(st.Versions, kmsg.IncrementalAlterConfigs)
 				}
-				// Without a coordinator at the source, the cut-over stops in the step after the freeze.
+				// Without a coordinator at the source, the cutover stops in the step after the
+				// freeze.
 				st.AddTopic(metadata.OffsetsTopic, 1).Partitions[0].Leader = -1
 			})
 			r.mirror().change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover, Freeze: true})

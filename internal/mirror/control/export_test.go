@@ -1,4 +1,5 @@
 package control
 
-// Cutover is the part of a request for a cut-over that follows its first look at the mirror.
+// Cutover is the part of a cutover request that runs after the mirror has first been read from the
+// metadata.
 var Cutover = (*Service).cutover

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// FailbackStep serves one step of `kctl mirror back`. If the step unblocks writes at the source, FailbackStep
+// FailbackStep serves one step of `kctl mirror back`. If the step unblocks writes at the source, it
 // changes the source first and the local metadata second, so that the step can be repeated after a
 // failure in between.
 func (s *Service) FailbackStep(ctx context.Context, q kctlmsg.FailbackRequest) (kctlmsg.FailbackState, error) {
@@ -35,7 +35,7 @@ func (s *Service) FailbackStep(ctx context.Context, q kctlmsg.FailbackRequest) (
 }
 
 // unfreezeForFailback unblocks writes at the source for those of the request's topics that a
-// cut-over has frozen.
+// cutover has frozen.
 func (s *Service) unfreezeForFailback(ctx context.Context, q kctlmsg.FailbackRequest) error {
 	var m *metadata.Mirror
 	var frozen []*metadata.MirrorTopic

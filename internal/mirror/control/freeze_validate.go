@@ -14,15 +14,16 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// validateFreeze has the source validate the freeze of some topics, and the change that lifts it. It
-// changes nothing. A preview, a dry run and a cut-over all make this trial, so that a refusal shows
-// before the clients are stopped. With an error, the outcome for the other topics is unknown.
+// validateFreeze has the source validate the freeze of some topics, and the change that lifts it,
+// without applying either. A preview, a dry run and a cutover all do this, so that a rejection is
+// discovered before the clients are stopped. After an error, the outcome for the remaining topics
+// is unknown.
 func (s *source) validateFreeze(ctx context.Context, topics []mirror.SourceTopic) (mirror.FreezeRejections, error) {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 	rejections := mirror.FreezeRejections{}
 	for _, t := range topics {
-		if t.AlterConfigsDenied { // the source would log the request as an offence
+		if t.AlterConfigsDenied { // the source would log the request as an authorization failure
 			rejections[t.Name] = mirror.NeedsAlterConfigs
 		} else if t.Problem == needsDescribeConfigs {
 			rejections[t.Name] = t.Problem
@@ -43,7 +44,8 @@ func (s *source) validateFreeze(ctx context.Context, topics []mirror.SourceTopic
 	return rejections, nil
 }
 
-// previewFreeze returns what the trial means for a new mirror: a missing permission, or a warning.
+// previewFreeze validates the freeze for a new mirror, and returns a note about a missing
+// permission, or a warning.
 func (s *source) previewFreeze(ctx context.Context, m *metadata.Mirror, topics []mirror.SourceTopic,
 ) (missing, warnings []kctlmsg.MirrorNote) {
 	const when = "for `kctl mirror cutover --freeze`, "
@@ -60,8 +62,9 @@ func (s *source) previewFreeze(ctx context.Context, m *metadata.Mirror, topics [
 	return missing, warnings
 }
 
-// checkFreeze refuses a cut-over whose freeze fails the trial. It goes by the source's list, since
-// a dry run has not added the newest topics to m. A source that is only slow causes a note.
+// checkFreeze rejects a cutover whose freeze fails validation. It uses the source's topic list,
+// because a dry run has not added the newest topics to m. A source that is only slow results in a
+// note.
 func (s *source) checkFreeze(ctx context.Context, m *metadata.Mirror, patterns []string, found sourceListing,
 ) ([]kctlmsg.MirrorNote, error) {
 	named, _ := mirror.NewFilter(patterns...) // mirror.ResolveTarget has validated them
@@ -74,7 +77,7 @@ func (s *source) checkFreeze(ctx context.Context, m *metadata.Mirror, patterns [
 		return nil, rejected("%s", r.Explain(m, topicNames(topics)))
 	case errors.Is(err, context.DeadlineExceeded), kerr.IsRetriable(err):
 		return waitingNote(err.Error()), nil
-	case err != nil: // some sources refuse a request by closing the connection
+	case err != nil: // some sources reject a request by closing the connection
 		return nil, rejected("%v; try again, or stop the producers yourself and cut over without --freeze", err)
 	}
 	return nil, nil

@@ -15,7 +15,8 @@ import (
 
 var withFreeze = kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover, Freeze: true}
 
-// protect adds the topic u, whose settings never change. The source answers each change with *code.
+// protect adds the topic u, whose settings never change. The source responds to each change with
+// *code.
 func (r *fixture) protect(code *int16) {
 	var u *mirrortest.Topic
 	r.source.WithState(func(st *mirrortest.State) { u = st.AddTopic("u", 1) })

@@ -13,7 +13,7 @@ import (
 
 var wholeCutover = kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover}
 
-// newStoppedFixture has a mirror that still copies the topic u, and has ended the copy of t.
+// newStoppedFixture has a mirror that still copies the topic u, and has stopped mirroring t.
 func newStoppedFixture(t *testing.T, by kctlmsg.MirrorAction) *fixture {
 	r := newFixture(t)
 	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("u", 1).Partitions[0].Write("a") })
@@ -46,7 +46,7 @@ func TestStoppedTopicWithLateRecordsIsNotCutOver(t *testing.T) {
 	}
 }
 
-// The source has become a copy of this cluster, and the broker that lists its topics is cut off.
+// The source now mirrors this cluster, and the broker that lists its topics is cut off.
 func TestReverseMirroredRecordsAreNotLateWritesDespiteStaleMetadata(t *testing.T) {
 	r := newStoppedFixture(t, kctlmsg.MirrorCutover)
 	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.MetadataResponse) {

@@ -14,14 +14,16 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// This file gathers the facts for mirror.FindMissing. A broker does that for `kctl mirror verify` too,
-// because what stays behind depends on the mirror's login, and not on that of kctl.
+// This file gathers the input of mirror.FindMissing. A broker does that for `kctl mirror verify`
+// too, because what is missing depends on the permissions of the mirror's user, not on those of
+// kctl's user.
 
-// SchemaUses tells which schemas some successive records of a topic name.
+// SchemaUses returns the schemas that some consecutive records of a topic refer to.
 type SchemaUses func(topic string, records []batch.Record) []mirror.SchemaUse
 
-// FindMissing lists what the clients of a mirror's topics will miss here. patterns select the topics,
-// and none select all. It serves one call at a time, so that a silent source ties up one worker.
+// FindMissing lists the resources that the clients of a mirror's topics will be missing in this
+// cluster. patterns select the topics, and an empty list selects all. It serves one call at a time,
+// so that an unresponsive source ties up only one worker.
 func (s *Service) FindMissing(ctx context.Context, name string, patterns []string) ([]kctlmsg.MissingItem, error) {
 	t, err := mirror.ResolveTarget(s.o.Quorum.Image(), name, patterns)
 	if err != nil {
@@ -48,7 +50,7 @@ func (s *Service) observeMirror(ctx context.Context, m *metadata.Mirror, pattern
 func (s *Service) observe(ctx context.Context, source *source, m *metadata.Mirror, found sourceListing,
 	patterns []string,
 ) mirror.Observed {
-	named, _ := mirror.NewFilter(patterns...) // the request is refused for an invalid one
+	named, _ := mirror.NewFilter(patterns...) // an invalid pattern fails the request elsewhere
 	topics := slices.DeleteFunc(slices.Clone(found.topics), func(t mirror.SourceTopic) bool {
 		return !named.Match(t.Name)
 	})
@@ -74,7 +76,7 @@ func (s *Service) observe(ctx context.Context, source *source, m *metadata.Mirro
 }
 
 // sampleSchemas reads the newest and the oldest records of each topic's longest partition. The
-// error says why a topic is not in the result.
+// error explains why a topic is not in the result.
 func (s *Service) sampleSchemas(ctx context.Context, source *source, topics []mirror.SourceTopic,
 ) (map[string][]mirror.SchemaUse, error) {
 	usesOf, err := s.o.Schemas(ctx)
@@ -112,10 +114,12 @@ func (s *Service) sampleSchemas(ctx context.Context, source *source, topics []mi
 	return uses, cmp.Or(err, errors.New("the source returned no records"))
 }
 
-// checkRedeliveries keeps a cut-over from running finished jobs again without the user's consent. The
-// workers may still run, so only the controller's last look counts. It waits for jobs under
-// metadata.DeleteUnlessEmpty, which is how the lack of consent is stored. If metadata.DeleteNothing
-// must be stored instead, the jobs that are seen now fail the request.
+// checkRedeliveries prevents a cutover from redelivering already processed records to a share group
+// without the user's confirmation. The group's consumers may still be running, so only the
+// controller's final check counts. The controller waits for such records if the deletion mode is
+// metadata.DeleteUnlessEmpty, which is how a missing confirmation is stored. If
+// metadata.DeleteNothing must be stored instead, any such records that are seen now fail the
+// request.
 func (s *Service) checkRedeliveries(q kctlmsg.ChangeMirrorRequest, o mirror.Observed, stored metadata.CutoverDeletions,
 ) (metadata.CutoverDeletions, error) {
 	switch {

@@ -24,12 +24,13 @@ import (
 // request has the client's own timeout.
 const pollTimeout = 5 * time.Minute
 
-// poller is the controller's work for one mirror. It is replaced when the mirror's settings change.
+// poller does the controller's work for one mirror. It is replaced when the mirror's settings
+// change.
 //
-// Its main goroutine follows the source's topics and carries out cut-overs. One goroutine does all
-// of that, so that a freeze of the source and its thaw cannot overtake each other. A second
-// goroutine copies group offsets, ACLs and quotas, which can take long at a large source. All that
-// must survive is in the metadata, so the poller of a new controller starts from nothing.
+// Its main goroutine follows the source's topics and carries out cutovers. One goroutine does all
+// of that, so that freezing and unfreezing the source cannot be reordered. A second goroutine
+// copies group offsets, ACLs and quotas, which can take a long time for a large source. All durable
+// state is in the metadata, so the poller of a new controller needs nothing from its predecessor.
 type poller struct {
 	s      *Service
 	name   string
@@ -38,15 +39,15 @@ type poller struct {
 	syncer *metasync.Syncer
 	source *source
 	stop   func()
-	// Only the main goroutine uses these. due is the time of the next refresh, which a user's wait
-	// can bring forward as far as earliest.
+	// Only the main goroutine uses these. due is the time of the next refresh. A user who is
+	// waiting for a fresh status can bring it forward, but not before earliest.
 	due, earliest time.Time
 	throttle      pollThrottle
 	// changed and groupsChanged wake the two goroutines when the mirror has changed.
 	changed, groupsChanged chan struct{}
-	// copying and thawing say how long the failure tracker keeps a reported failure. copying lasts
-	// while the mirror fetches, and thawing while the mirror still has to unblock writes at the
-	// source. Both end with the poller.
+	// copying and unfreezing determine how long the failure tracker keeps a reported failure.
+	// copying lasts while the mirror fetches, and unfreezing while the mirror still has to unblock
+	// writes at the source. Both end with the poller.
 	copying, unfreezing taskhealth.Owner
 	// offsetsDue and offsetsCapped are written only by the second goroutine.
 	offsetsDue    atomic.Pointer[mirror.OffsetsDue]
@@ -132,8 +133,8 @@ func (p *poller) run(ctx context.Context) {
 	}
 }
 
-// runWithoutSource replaces the main loop if no client can be created, as when this controller
-// cannot decrypt the mirror's secrets. A cut-over must still time out at its deadline.
+// runWithoutSource replaces the main loop if no client can be created, for example because this
+// controller cannot decrypt the mirror's secrets. A cutover must still time out at its deadline.
 func (p *poller) runWithoutSource(ctx context.Context, reason error) {
 	for m, exists := p.currentMirror(); exists && ctx.Err() == nil; m, exists = p.currentMirror() {
 		p.suspendCleanupOfFailed(ctx, m)
@@ -176,7 +177,7 @@ func (p *poller) suspendCleanupOfFailed(ctx context.Context, m *metadata.Mirror)
 // writes.
 func (p *poller) refresh(ctx context.Context, m *metadata.Mirror) {
 	limit := time.Now().Add(pollTimeout)
-	// A source that does not answer must not keep a cut-over from timing out.
+	// An unresponsive source must not prevent a cutover from timing out.
 	for _, t := range mirror.ActiveCutovers(p.s.o.Quorum.Image(), m) {
 		limit = slices.MinFunc([]time.Time{limit, deadline(t).Add(time.Second)}, time.Time.Compare)
 	}
@@ -205,7 +206,7 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 	if err == nil {
 		delay := p.throttle.delayAfter(time.Since(began))
 		p.due, p.earliest = time.Now().Add(max(p.s.o.Config.Refresh, delay)), time.Now().Add(delay)
-		hidden, _ := p.source.aclWarnings(ctx, m, l) // the copy of the ACLs reports why they cannot be read
+		hidden, _ := p.source.aclWarnings(ctx, m, l) // the ACL sync reports why they cannot be read
 		leftOut := mirror.Observed{View: p.s.o.Cluster.View(), Others: l.others}.SchemaNotes()
 		atSource := make(map[string]bool, len(l.topics))
 		for _, t := range l.topics {
@@ -222,7 +223,8 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 	return err
 }
 
-// wantPoll brings the next poll forward if the last one began before a time, and reports that.
+// wantPoll brings the next poll forward if the last one began before since, and reports whether it
+// did.
 func (p *poller) wantPoll(since time.Time) (stale bool, version uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -249,7 +251,7 @@ func (p *poller) recordPollResult(began time.Time, err error) {
 	p.mu.Lock()
 	failed := p.mu.sourceError != ""
 	p.mu.sourceError = errorText(err)
-	p.mu.wantedSince = time.Time{} // whoever still waits asks again
+	p.mu.wantedSince = time.Time{} // a caller that is still waiting calls wantPoll again
 	if err == nil && exists {
 		p.mu.polledAt, p.mu.polledVersion = began, m.Version
 	}
@@ -275,8 +277,9 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-// countLateRecords counts what topics have gained at the source since their copy ended.
-// An unreachable source is no error here, because the source is expected to be shut down.
+// countLateRecords counts the offsets that topics have gained at the source since their mirroring
+// ended. An unreachable source is not an error here, because the source is expected to be shut
+// down.
 func (p *poller) countLateRecords(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) {
 	l, err := p.s.listWithOrigins(ctx, p.source, m, false)
 	if err != nil {
@@ -307,7 +310,7 @@ func (p *poller) pruneLateWritesLocked(m *metadata.Mirror) {
 	})
 }
 
-// noteLateTopics notes the selected topics that were created at the source after the cut-over of
+// noteLateTopics records the selected topics that were created at the source after the cutover of
 // the whole mirror.
 func (p *poller) noteLateTopics(m *metadata.Mirror, l sourceListing) {
 	var late []string
@@ -329,8 +332,8 @@ func (p *poller) setWaiting(notes []kctlmsg.MirrorNote) {
 	p.mu.waiting = notes
 }
 
-// report returns what the poller has seen at the source, for the status. It leaves out what no
-// longer applies to the mirror in its present state.
+// report returns what the poller has observed at the source, for the status. It omits whatever no
+// longer applies to the mirror in its current state.
 func (p *poller) report(m *metadata.Mirror) *mirror.PollerReport {
 	due := p.offsetsDue.Load().Any(p.s.o.Quorum.Image(), m)
 	f := &mirror.PollerReport{PolledMs: -1, OffsetsDue: due, OffsetsCapped: p.offsetsCapped.Load(), Extras: p.syncer.Report()}
@@ -360,9 +363,9 @@ func (p *poller) report(m *metadata.Mirror) *mirror.PollerReport {
 // pollThrottle keeps polls from overloading a source that is slow to describe its topics.
 type pollThrottle struct{ last time.Duration }
 
-// delayAfter returns the least pause after a poll that took so long. It goes by the quicker of the
-// last two polls: one that has waited for a hung broker says nothing about the source's load, and a
-// long pause would hide the source's changes just after it has recovered.
+// delayAfter returns the minimum delay after a poll of the given duration. It is based on the
+// faster of the last two polls: a poll that has waited for a hung broker is no measure of the
+// source's load, and a long delay would hide the source's changes just after it has recovered.
 func (p *pollThrottle) delayAfter(took time.Duration) time.Duration {
 	const factor = 4
 	usual := min(p.last, took)

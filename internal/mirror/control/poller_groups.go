@@ -77,12 +77,14 @@ func (p *poller) awaitNextRound(ctx context.Context, failures int) {
 	}
 }
 
-// makeOffsetsDue comes before a copy is resumed. The pause may have been too short to be observed,
-// and yet have made the coordinators skip the topic in a round, even in the one under way.
+// makeOffsetsDue must be called before mirroring is resumed. The pause may have been too short to
+// be observed, and may still have made the coordinators skip the topic in a round, including the
+// round in progress.
 func (p *poller) makeOffsetsDue() { p.offsetsDue.Store(&mirror.OffsetsDue{}) }
 
 // observeDueOffsets returns a function that records the success of a round that begins now. due
-// says that something is due now, and ready that nothing is after that round.
+// indicates that some partition is waiting for its group offsets now, and ready that none will be
+// waiting after that round.
 func (p *poller) observeDueOffsets(ctx context.Context) (succeeded func(), due, ready bool) {
 	im, before := p.s.o.Quorum.Image(), p.offsetsDue.Load()
 	m, exists := metadata.MirrorsOf(im).Get(p.name)

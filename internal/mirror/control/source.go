@@ -26,8 +26,8 @@ import (
 
 const (
 	retryBackoff = 100 * time.Millisecond
-	// newTopicTries is how often a topic's settings are requested while the source answers with a
-	// retriable error, as a broker does that has not yet heard of a new topic.
+	// newTopicTries is how often a topic's settings are requested while the source returns a
+	// retriable error, as a broker does that does not know a new topic yet.
 	newTopicTries = 20
 )
 
@@ -37,7 +37,7 @@ type source struct {
 	address  string
 	id       string // the cluster id that the source must have; "" while a mirror is being created
 	settings mirror.Settings
-	origins  *mirror.Origins // the source's last answer; nil until it has given one
+	origins  *mirror.Origins // from the source's last response; nil before the first
 	probing  sync.Mutex      // guards the next two fields
 	// hiddenByACLs is the result of hiddenTopics for the ACLs in probedACLs.
 	hiddenByACLs []mirror.HiddenTopic
@@ -149,8 +149,8 @@ const (
 	needsReadAndConfigs  = "the mirror's user needs Read and DescribeConfigs on the source topic"
 )
 
-// readSettings sends one request for the settings of those topics that have none yet. again says
-// that a topic had a retriable error.
+// readSettings sends one request for the settings of those topics that have none yet. again
+// indicates that a topic had a retriable error.
 func (s *source) readSettings(ctx context.Context, topics []mirror.SourceTopic, names []string,
 ) (again bool, err error) {
 	isDone := func(t mirror.SourceTopic) bool { return t.Settings != nil || len(t.Epochs) == 0 }
@@ -174,8 +174,9 @@ func (s *source) readSettings(ctx context.Context, topics []mirror.SourceTopic, 
 	return again, nil
 }
 
-// checkAdvertised returns an error if the source advertises a broker at which this broker may not
-// use its own AWS credentials. Each login checks that too, but only once the mirror exists.
+// checkAdvertised returns an error if the source advertises a broker to which this broker may not
+// authenticate with its own AWS credentials. Each authentication checks that too, but only once the
+// mirror exists.
 func (s *Service) checkAdvertised(ctx context.Context, source *source, settings clientauth.Settings) error {
 	if !settings.UsesOwnAWSKeys() {
 		return nil

@@ -33,9 +33,10 @@ func freezeLimits(topics []mirror.SourceTopic) (limits []sizeLimit) {
 	return limits
 }
 
-// unfreeze restores the max.message.bytes that topics had at the source before their freeze. It also
-// does so for topics that do not look frozen, because the freeze may not yet have reached the
-// broker that answered. It returns the topics that are no longer frozen, also with an error.
+// unfreeze restores the max.message.bytes that topics had at the source before their freeze. It
+// also does so for topics that do not appear frozen, because the freeze may not have reached the
+// responding broker yet. It returns the topics that are no longer frozen, even if there is an
+// error.
 func (s *source) unfreeze(ctx context.Context, topics []*metadata.MirrorTopic) (unfrozen []*metadata.MirrorTopic, _ error) {
 	if err := s.checkClusterID(sourcecluster.ClusterID(ctx, s.client)); err != nil {
 		return nil, err
@@ -54,7 +55,7 @@ func (s *source) unfreeze(ctx context.Context, topics []*metadata.MirrorTopic) (
 	if err != nil {
 		return nil, err
 	}
-	shown := s.frozenTopics(ctx, slices.Collect(maps.Keys(rejections))) // it may have refused the freeze too
+	shown := s.frozenTopics(ctx, slices.Collect(maps.Keys(rejections))) // it may have rejected the freeze too
 	for _, mt := range topics {
 		switch frozen, known := shown[mt.Name]; {
 		case read[mt.Name].Err() != nil:
@@ -87,8 +88,8 @@ func (s *source) frozenTopics(ctx context.Context, topics []string) map[string]b
 	return shown
 }
 
-// unfrozenTopics returns the stopped topics that a cut-over has frozen, and that the source shows as
-// taking writes again. A return lifts a freeze, and so can an operator.
+// unfrozenTopics returns the stopped topics that a cutover has frozen, and that accept writes again
+// according to the source. A failback lifts a freeze, and so can an operator.
 func (s *source) unfrozenTopics(ctx context.Context, m *metadata.Mirror) []*metadata.MirrorTopic {
 	topics := slices.DeleteFunc(slices.Collect(m.Topics()), func(mt *metadata.MirrorTopic) bool {
 		return !mt.Frozen || mt.State != metadata.MirrorStopped
@@ -100,12 +101,12 @@ func (s *source) unfrozenTopics(ctx context.Context, m *metadata.Mirror) []*meta
 	})
 }
 
-// validationsPerRequest is how many topics a request names that the source only validates.
+// validationsPerRequest is the maximum number of topics in a validate-only request.
 const validationsPerRequest = 500
 
 // setMaxMessageBytes changes max.message.bytes at the source, and returns the topics for which the
-// source refuses that. An error says that another attempt may succeed. With validateOnly it changes
-// nothing.
+// source rejects the change. An error means that another attempt may succeed. With validateOnly it
+// changes nothing.
 func (s *source) setMaxMessageBytes(ctx context.Context, limits []sizeLimit, validateOnly bool,
 ) (mirror.FreezeRejections, error) {
 	if len(limits) == 0 {
@@ -137,7 +138,8 @@ func (s *source) setMaxMessageBytes(ctx context.Context, limits []sizeLimit, val
 	return rejections, err
 }
 
-// explainDenials keeps the user from granting a permission that the source reports as granted.
+// explainDenials replaces the advice to grant AlterConfigs if the source reports that the user
+// already has that permission.
 func (s *source) explainDenials(ctx context.Context, rejections mirror.FreezeRejections) {
 	if len(rejections) == 0 {
 		return
@@ -175,8 +177,9 @@ func (s *source) alterSettings(ctx context.Context, limits []sizeLimit, validate
 	return err
 }
 
-// replaceSettings sets the limits on Kafka before 2.3, which lacks IncrementalAlterConfigs.
-// AlterConfigs replaces all settings of a topic, so the others are read first and sent along.
+// replaceSettings sets the limits on Kafka before 2.3, which does not support
+// IncrementalAlterConfigs. AlterConfigs replaces all settings of a topic, so the other settings are
+// read first and included in the request.
 func (s *source) replaceSettings(ctx context.Context, limits []sizeLimit, validateOnly bool,
 	rejections mirror.FreezeRejections,
 ) error {
@@ -210,7 +213,7 @@ func (s *source) replaceSettings(ctx context.Context, limits []sizeLimit, valida
 	return err
 }
 
-// noteRejection adds a topic's error to refusals, or returns it if it is retriable.
+// noteRejection adds a topic's error to rejections, or returns the error if it is retriable.
 func noteRejection(rejections mirror.FreezeRejections, topic string, code int16, message *string) error {
 	switch err := kerr.TypedErrorForCode(code); {
 	case err == nil:

@@ -15,8 +15,8 @@ const (
 	readUncommitted, readCommitted = 0, 1
 )
 
-// sourcesOf returns the source's topic for each of the given copies. It leaves out a topic that was
-// deleted or created again at the source.
+// sourcesOf returns the source's topic for each of the given mirror topics. It omits a topic that
+// was deleted or recreated at the source.
 func (l *sourceListing) sourcesOf(topics []*metadata.MirrorTopic) (found []mirror.SourceTopic) {
 	for _, mt := range topics {
 		if t, ok := l.topic(mt.Name); ok && !t.Replaces(mt) {
@@ -100,9 +100,9 @@ func (s *source) logEnds(ctx context.Context, topics []mirror.SourceTopic) map[m
 	return found
 }
 
-// endOffsets returns each partition's log start, last stable offset, high watermark and log end.
-// It reads them in this order, lowest first, so that a write between two requests makes them differ
-// and the cut-over waits.
+// endOffsets returns each partition's log start offset, last stable offset, high watermark and log
+// end offset. It reads them in this order, lowest first, so that a write between two requests makes
+// them differ and the cutover waits.
 func (s *source) endOffsets(ctx context.Context, topics []mirror.SourceTopic) map[string][]mirror.SourceEnd {
 	starts := s.offsets(ctx, topics, earliest, readUncommitted)
 	stable := s.offsets(ctx, topics, latest, readCommitted)

@@ -17,10 +17,11 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A permission that is missing at the source must show before the clients are stopped, but the
-// source refuses only a topic that is asked for by name. So a topic that the filter names is asked
-// for, and a pattern is tried with a name that it would match. That misses an ACL which hides only
-// some of those names, so the names in the source's ACLs are asked for too.
+// A missing permission at the source must be discovered before the clients are stopped, but the
+// source returns an authorization error only for a topic that is requested by name. Each topic that
+// the filter lists literally is therefore requested, and each pattern is probed with a name that it
+// would match. The probe misses an ACL that hides only some of the matching names, so the names in
+// the source's ACLs are requested too.
 
 const probeSuffix = "karst-mirror-probe"
 
@@ -32,9 +33,9 @@ func (s *source) deniedTopics(ctx context.Context, names []string) ([]string, er
 	}), err
 }
 
-// unlistedTopics asks for the topics that the listing lacks, although the mirror copies them or
-// topics.include names them one by one. It leaves out only those that are confirmed absent. An
-// unknown one has a Problem, so that nothing takes it for deleted.
+// unlistedTopics requests the topics that are missing from the listing although the mirror copies
+// them or topics.include lists them literally. It omits only those that are confirmed absent. A
+// topic whose state is unknown gets a Problem, so that it is not mistaken for a deleted one.
 func (s *source) unlistedTopics(ctx context.Context, m *metadata.Mirror, l sourceListing,
 ) (topics []mirror.SourceTopic, _ error) {
 	var asked []string
@@ -113,8 +114,8 @@ func (s *source) aclWarnings(ctx context.Context, m *metadata.Mirror, l sourceLi
 }
 
 // hiddenTopics returns the selected names and prefixes in the source's ACLs that the mirror's user
-// may not describe. The source logs each refusal, so it is asked again only when its ACLs have
-// changed. With an error, the result is that of the last call.
+// may not describe. The source logs each denied request, so it is probed again only when its ACLs
+// have changed. After an error, the result is that of the previous call.
 func (s *source) hiddenTopics(ctx context.Context, m *metadata.Mirror, l sourceListing) ([]mirror.HiddenTopic, error) {
 	s.probing.Lock()
 	defer s.probing.Unlock()

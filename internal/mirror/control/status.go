@@ -45,8 +45,8 @@ func (s *Service) Status(ctx context.Context, q kctlmsg.MirrorsRequest) kctlmsg.
 	return resp
 }
 
-// checkFreezes makes a status say which freezes the source shows now. The metadata has only those
-// that were attempted, and anybody may have lifted them since.
+// checkFreezes updates a status with the freezes that the source currently reports. The metadata
+// records only which freezes were attempted, and anybody may have lifted them since.
 func (s *Service) checkFreezes(ctx context.Context, m *metadata.Mirror, status *kctlmsg.Mirror) {
 	attempted := slices.DeleteFunc(slices.Collect(m.Topics()), func(mt *metadata.MirrorTopic) bool { return !mt.Frozen })
 	if len(attempted) == 0 {
@@ -68,7 +68,7 @@ func (s *Service) checkFreezes(ctx context.Context, m *metadata.Mirror, status *
 }
 
 // gatherBrokerReports asks all brokers that are not fenced what they know about a mirror, and also
-// returns those that did not answer. It accepts a report on a partition only from that partition's
+// returns those that did not respond. It accepts a report on a partition only from that partition's
 // leader.
 func (s *Service) gatherBrokerReports(ctx context.Context, im *metadata.Image, m *metadata.Mirror, openTxns bool,
 ) (g mirror.BrokerReports, unreached []int32) {
@@ -86,7 +86,7 @@ func (s *Service) gather(ctx context.Context, im *metadata.Image, m *metadata.Mi
 		if b.ID == s.o.Self {
 			responses[i] = s.localReport(q)
 		} else if !b.Fenced {
-			calls.Go(func() { responses[i], _ = wire.MirrorReport.Call(ctx, s.o.Peers, b.ID, q) }) // no answer: nil
+			calls.Go(func() { responses[i], _ = wire.MirrorReport.Call(ctx, s.o.Peers, b.ID, q) }) // nil if there is no response
 		}
 	}
 	calls.Wait()
@@ -98,7 +98,7 @@ func (s *Service) gather(ctx context.Context, im *metadata.Image, m *metadata.Mi
 		if a == nil && !brokers[i].Fenced {
 			unreached = append(unreached, int32(brokers[i].ID))
 		}
-		g.Stale = g.Stale || a.GetStale() || m.Version < a.GetPolledVersion() // im may lack a new topic
+		g.Stale = g.Stale || a.GetStale() || m.Version < a.GetPolledVersion() // im may be missing a new topic
 		if a.GetFindings() != nil {
 			g.PollerReport = pollerReportFromProto(a.GetFindings())
 		}
@@ -112,7 +112,7 @@ func (s *Service) gather(ctx context.Context, im *metadata.Image, m *metadata.Mi
 	return g, unreached
 }
 
-// API returns the handler with which this broker answers gatherBrokerReports on the inter-broker
+// API returns the handler with which this broker responds to gatherBrokerReports on the cluster
 // port.
 func (s *Service) API() protocol.API {
 	return wire.MirrorReport.Route(func(c *protocol.Call, q *wire.PbMirrorQuery) {
@@ -151,8 +151,9 @@ func (s *Service) localReport(q *wire.PbMirrorQuery) *wire.PbMirrorAnswer {
 	return a
 }
 
-// refreshSince has the source asked again for what this broker last heard before a time. It reports
-// whether an answer is outstanding and, on the controller, the mirror's last polled version.
+// refreshSince queries the source again for any information that this broker last received before
+// since. It reports whether a response is still outstanding and, on the controller, the mirror's
+// last polled version.
 func (s *Service) refreshSince(name string, since time.Time) (stale bool, version uint64) {
 	if p, polls := s.pollerOf(name); polls {
 		stale, version = p.wantPoll(since)

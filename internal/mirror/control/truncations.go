@@ -13,9 +13,9 @@ import (
 // parallelTruncations bounds the memory of the truncations, each of which holds a few MiB.
 const parallelTruncations = 8
 
-// truncations writes the shorter archives that recoveries need. That can take longer than a request
-// may, so it runs in the background, and a repeated request finds the results. Nothing changes
-// until a recovery commits them.
+// truncations writes the truncated archives that recoveries need. That can take longer than a
+// request is allowed to, so it runs in the background, and a retried request finds the results.
+// Nothing changes until a recovery commits them.
 type truncations struct {
 	write func(context.Context, *metadata.Image, mirror.Truncation) (metadata.ArchivePointer, error)
 	tasks *tasks.Group

@@ -19,9 +19,10 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// The preview of a mirror warns of what would work without an error and yet not be what the user
-// expects. None of this refuses a request, because each can be meant. A check that cannot run gives
-// a warning too, so that a preview without warnings has made all checks.
+// The preview of a mirror warns of configurations that would work without an error but may not be
+// what the user expects. None of them causes a request to be rejected, because each can be
+// intentional. A check that cannot run also results in a warning, so a preview without warnings has
+// passed all checks.
 
 func warningf(format string, args ...any) kctlmsg.MirrorNote {
 	return kctlmsg.MirrorNote{Kind: kctlmsg.NoteWarning, Text: fmt.Sprintf(format, args...)}
@@ -126,8 +127,8 @@ func isTiered(t mirror.SourceTopic) bool {
 		func(name string) bool { return t.Settings[name].Value == "true" })
 }
 
-// tieredNotes says for each tiered topic why its size is unknown. sizes are those on the source's
-// disks.
+// tieredNotes explains for each tiered topic why its size is unknown. sizes are the sizes on the
+// source's local disks.
 func tieredNotes(topics []mirror.SourceTopic, sizes map[mirror.TopicPartition]int64) (notes []kctlmsg.MirrorNote) {
 	for _, t := range topics {
 		if !isTiered(t) {

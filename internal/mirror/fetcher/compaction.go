@@ -12,8 +12,10 @@ import (
 )
 
 // releaseCompaction lets this broker's replicas compact what mirror.Settings.MayCompact allows,
-// until ctx ends. Each replica compacts by itself, so followers ask too. It notes the logs' ends
-// one pause before it asks, because a new setting takes a moment to reach every source broker.
+// until ctx ends. Each replica compacts independently, so followers query the source too. It
+// records the log end offsets one refresh interval before it queries the source, because a new
+// setting takes a moment to reach every source broker. Compaction of a mirror topic can therefore
+// be delayed by two intervals, which is 20 seconds by default.
 func (s *source) releaseCompaction(ctx context.Context) {
 	work := taskhealth.Task{
 		Kind: taskhealth.Mirrors, Name: "mirror " + s.name + ", while reading the source's compaction settings",

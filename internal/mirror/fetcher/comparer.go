@@ -16,16 +16,17 @@ import (
 const (
 	// compareInterval is how often the comparer tries the partitions that had to wait.
 	compareInterval = 200 * time.Millisecond
-	// maxComparisons is how many comparisons may have begun at once. Each one holds memory.
+	// maxComparisons limits the number of comparisons in progress, because each one holds memory.
 	maxComparisons = 4
 )
 
-// comparer compares the keys of one mirror's suspect partitions with the source's; see
-// mirror.KeyComparison. Before that, it runs a repaired partition's mirror.HoleCheck.
+// comparer compares the keys of one mirror's partitions with the source's, if they have a
+// mirror.StaleKeyRisk; see mirror.KeyComparison. Before that, it runs the mirror.HoleCheck of a
+// repaired partition.
 //
-// A comparison reads a whole partition, so it has a goroutine and a connection of its own, and the
-// copy goes on meanwhile. It runs one comparison until that is done or has to wait. Nothing of a
-// comparison is stored, so a new leader begins it again.
+// A comparison reads a whole partition, so it has its own goroutine and connection, and mirroring
+// continues in the meantime. The comparer runs one comparison until that is done or has to wait.
+// The state of a comparison is not stored, so a new leader restarts it.
 type comparer struct {
 	source   *source
 	client   *kgo.Client
@@ -158,7 +159,8 @@ func (p *partition) awaitsComparison(log mirror.LogState) bool {
 	return p.mu.failure == nil && (p.mu.follower.KeysUnchecked() || p.mu.follower.HolesUnverified(log))
 }
 
-// noteComparisonError counts the failed steps in a row, so that the status shows a lasting error.
+// noteComparisonError counts the consecutive failed steps, so that the status shows a persistent
+// error.
 func (p *partition) noteComparisonError(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -20,7 +20,8 @@ func compact(p *mirrortest.Partition, offsets ...int64) {
 	p.Batches = slices.DeleteFunc(p.Batches, func(b batch.Batch) bool { return slices.Contains(offsets, b.BaseOffset()) })
 }
 
-// stallComparison makes t-0 suspect, and fails its comparison until undo is called.
+// stallComparison gives t-0 a stale key risk, and makes its key comparison fail until undo is
+// called.
 func (r fixture) stallComparison() (undo func()) {
 	undo = mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		if resp.SessionID == 0 { // only the comparison fetches without a session

@@ -29,8 +29,8 @@ type fixture struct {
 	source *mirrortest.Source
 }
 
-// newFixture mirrors the topic t, whose one partition has three records, and waits for the copy.
-// prepare may change the source first. Both arguments may be nil.
+// newFixture mirrors the topic t, whose one partition has three records, and waits until they are
+// copied. prepare may change the source first. Both arguments may be nil.
 func newFixture(t *testing.T, settings map[string]string, prepare func(*mirrortest.State)) fixture {
 	t.Parallel()
 	r := fixture{t: t, source: mirrortest.NewSource(t)}

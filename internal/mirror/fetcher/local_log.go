@@ -17,7 +17,7 @@ type localLog struct {
 	local    *replica.Partition
 	ingester replica.Ingester
 	state    mirror.LogState
-	blocked  error // why the log refuses appends now; nil if it takes them
+	blocked  error // why the log currently rejects appends; nil if it accepts them
 }
 
 // log returns the partition's local log. It fails if this broker no longer leads the partition in
@@ -28,7 +28,7 @@ func (p *partition) log() (*localLog, error) {
 	if err != nil {
 		return nil, err
 	}
-	if errors.As(s.Blocked, new(*replica.ArchiveCatchUpError)) { // the leader still lacks archived records
+	if errors.As(s.Blocked, new(*replica.ArchiveCatchUpError)) { // the leader is still missing archived records
 		return nil, s.Blocked
 	}
 	if s.Epoch != p.epoch {

@@ -20,8 +20,8 @@ const (
 	// minBackoff and maxBackoff bound the backoff after a partition's failed attempts.
 	minBackoff = 25 * time.Millisecond
 	maxBackoff = 2 * time.Second
-	// attemptsBeforeReport is how many attempts in a row must fail before the status and the log show
-	// the error. An ordinary election at the source causes fewer failures than that.
+	// attemptsBeforeReport is how many consecutive attempts must fail before the status and the log
+	// show the error. An ordinary leader election at the source causes fewer failures than that.
 	attemptsBeforeReport = 4
 )
 
@@ -48,7 +48,8 @@ type partition struct {
 	ended   atomic.Bool             // this state is obsolete; the router or session drops it
 	moved   atomic.Bool             // the source's leader has changed; return the partition to the router
 	session atomic.Pointer[session] // nil while the partition waits in the router
-	// onlyEmptyFetches says that the source gives no record of the partition, although it has offsets.
+	// onlyEmptyFetches indicates that the source returns no records for the partition, although its
+	// log is not empty.
 	onlyEmptyFetches atomic.Bool
 
 	mu struct {
@@ -126,8 +127,8 @@ func (p *partition) nextRequest(log *localLog) mirror.Request {
 	return p.mu.follower.NextRequest(log.state)
 }
 
-// withFollower calls f with the partition's follower, under the lock. It first tells the follower
-// when the source last answered the session.
+// withFollower calls f with the partition's follower, under the lock. It first updates the follower
+// with the time of the source's last response to the session.
 func (p *partition) withFollower(f func(*mirror.Follower)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -135,9 +136,9 @@ func (p *partition) withFollower(f func(*mirror.Follower)) {
 	f(p.mu.follower)
 }
 
-// syncResponseTimeLocked tells the follower when the source last answered the partition's session.
-// This is done on demand and not after each response, so that a response costs nothing for the idle
-// partitions that it leaves out.
+// syncResponseTimeLocked updates the follower with the time of the source's last response to the
+// partition's session. This is done on demand and not after each response, so that a response costs
+// nothing for the idle partitions that it omits.
 func (p *partition) syncResponseTimeLocked() {
 	if s := p.session.Load(); s != nil && p.mu.follower.Verified() {
 		if at := s.respondedAt.Load(); at != nil {
@@ -218,8 +219,8 @@ func (p *partition) resetBackoff() {
 	}
 }
 
-// fail stops copying the partition until an operator recovers it. The router or session that calls
-// it must drop the partition; otherwise the copy goes on until the failure is stored.
+// fail stops mirroring the partition until an operator recovers it. The router or session that
+// calls it must drop the partition; otherwise fetching continues until the failure is stored.
 func (p *partition) fail(f *mirror.Failure) {
 	p.mu.Lock()
 	p.mu.follower.Recheck()
@@ -236,7 +237,7 @@ func (p *partition) progress(now time.Time, log mirror.LogState) mirror.Progress
 	defer p.mu.Unlock()
 	p.syncResponseTimeLocked()
 	out := p.mu.follower.Progress(now, log)
-	if p.mu.follower.OldestUnchecked(log) { // nothing else tells of a deletion by the retention
+	if p.mu.follower.OldestUnchecked(log) { // there is no other notification of a deletion by retention
 		p.source.recorder.notify(p)
 	}
 	p.mu.meter.FillRates(now, &out)

@@ -17,20 +17,20 @@ const (
 	assessInterval = time.Minute
 )
 
-// trimAssessment says whether retention explains the records that the source has deleted and the copy
-// still has. It needs a search of the local log, so the recorder makes it, and the partition keeps
-// it.
+// trimAssessment records whether retention explains the records that the source has deleted and the
+// local log still has. It requires a search of the local log, so the recorder computes it, and the
+// partition caches it.
 type trimAssessment struct {
 	of deletion
 	at time.Time
 	// unexpired counts the offsets that the local retention would keep.
 	unexpired int64
-	// ignored says that the source's shorter retention has deleted the records. An adopted topic
-	// that has kept a longer retention does not follow such a deletion.
+	// ignored indicates that the source's shorter retention has deleted the records. An adopted
+	// topic that has kept a longer retention does not follow such a deletion.
 	ignored bool
 }
 
-// deletion is what an assessment depends on.
+// deletion holds the inputs on which a trimAssessment depends.
 type deletion struct {
 	start, sourceStart int64
 	local, source      mirror.Retention
@@ -66,7 +66,8 @@ func (p *partition) assessDeletion(ctx context.Context, now time.Time, log mirro
 	p.mu.Unlock()
 }
 
-// deleteDelay returns the time with which a deletion is dated now, and the delay without pauses.
+// deleteDelay returns the current time for timestamping a deletion, and the configured delete
+// delay, which is not yet extended by cluster downtime.
 func (p *partition) deleteDelay() (now time.Time, delay time.Duration) {
 	o := &p.source.set.o
 	if !p.topic.view.Load().mirrored.ApplyDeletions {
@@ -75,8 +76,8 @@ func (p *partition) deleteDelay() (now time.Time, delay time.Duration) {
 	return o.Wall(), delay
 }
 
-// logStartPolicy returns how the log start follows the source's, whatever has moved that. It leaves out
-// the delay.
+// logStartPolicy returns how the log start offset follows the source's, regardless of what has
+// advanced the source's. It does not set the delay.
 func (p *partition) logStartPolicy() mirror.LogStartPolicy {
 	t := p.topic.view.Load().mirrored
 	rules := mirror.LogStartPolicy{Follows: p.source.followsStart}
@@ -86,8 +87,9 @@ func (p *partition) logStartPolicy() mirror.LogStartPolicy {
 	return rules
 }
 
-// assessedPolicyLocked returns logStartPolicy for the source's present log start. The start does not
-// follow if the assessment ignores it, or might do so once it is made.
+// assessedPolicyLocked returns logStartPolicy for the source's current log start offset. The local
+// log start does not follow if the assessment ignores the deletion, or if the assessment is still
+// outstanding and might ignore it.
 func (p *partition) assessedPolicyLocked() mirror.LogStartPolicy {
 	rules, a := p.logStartPolicy(), p.mu.assessed
 	if len(p.topic.view.Load().mirrored.Adopted.Declined) > 0 {

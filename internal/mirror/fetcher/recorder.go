@@ -20,13 +20,13 @@ const (
 	maxReports     = 2000 // partitions in one command
 )
 
-// recorder moves the local log starts of one mirror's partitions, and stores in the metadata what
-// must outlive this leader: failures, suspicions, the count of missed records, and pending log
-// starts.
+// recorder advances the local log start offsets of one mirror's partitions, and stores in the
+// metadata what must survive a leader change: failures, stale key risks, the count of missed
+// records, and pending log start offsets.
 //
 // It has its own goroutine, so that no fetch waits for the metadata log. It keeps no queue of
-// changes. Instead it compares what the metadata should say about a partition with what it says,
-// and checks the partition again until the two agree. So a lost proposal is simply made again.
+// changes. Instead it compares the desired state of a partition with the stored state, and checks
+// the partition again until the two agree. A lost proposal is therefore simply made again.
 type recorder struct {
 	source    *source
 	inbox     *inbox

@@ -33,20 +33,20 @@ type route struct {
 	id     uuid.UUID // of the topic; zero if the source has none
 }
 
-// router finds the leader of each partition at the source, and gives the partition to the fetch
+// router finds the leader of each partition at the source, and assigns the partition to the fetch
 // session for that leader.
 //
 // A partition is either waiting in the router or held by one session, never both. Sessions do not
 // retry: after any error they hand the partition back, and the router assigns it again after a
 // backoff, with fresh metadata. The router also refreshes the metadata of the partitions that
 // sessions hold, and recalls those whose leader has changed. Waiting for an error would not be
-// enough, because a deposed leader may go on answering fetches without records.
+// enough, because a deposed leader may keep responding to fetches without records.
 type router struct {
 	source *source
 	inbox  *inbox // new partitions, and those that sessions hand back
 
-	// waiting has the partitions that no session holds. The value is when the source's metadata first
-	// lacked the partition, or zero if the metadata has it.
+	// waiting has the partitions that no session holds. The value is the time since which the
+	// partition has been missing from the source's metadata, or zero if it is not missing.
 	waiting  map[*partition]time.Time
 	routes   map[*partition]route // of the partitions that sessions hold
 	sessions map[sessionKey]*session
@@ -131,8 +131,9 @@ func (r *router) route(ctx context.Context, parts []*partition) {
 	}
 }
 
-// retryOrFail schedules another attempt for a partition whose leader was not found. If the source
-// has lacked the partition for longer than stale metadata can explain, the partition fails instead.
+// retryOrFail schedules another attempt for a partition whose leader was not found. If the
+// partition has been missing at the source for longer than stale metadata can explain, it fails
+// instead.
 func (r *router) retryOrFail(now time.Time, p *partition, err error) {
 	switch since := r.waiting[p]; {
 	case !isGone(err):

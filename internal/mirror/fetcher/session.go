@@ -17,11 +17,11 @@ const (
 	// fetchWait is how long the source may hold a fetch while it has no records. A partition that
 	// joins the session may have to wait that long for its first fetch.
 	fetchWait = 500 * time.Millisecond
-	// blockedWait replaces fetchWait while a partition of the session cannot be fetched yet, as when
-	// its local log refuses appends until its followers catch up.
+	// blockedWait replaces fetchWait while a partition of the session cannot be fetched yet, for
+	// example because its local log rejects appends until its followers catch up.
 	blockedWait = 5 * time.Millisecond
-	// maxBlockedTime is how long a local log may refuse appends before its partition is handed back to
-	// the router. That counts as a failed attempt, so the status comes to show the reason.
+	// maxBlockedTime is how long a local log may reject appends before its partition is handed back
+	// to the router. That counts as a failed attempt, so the status eventually shows the reason.
 	maxBlockedTime = 250 * time.Millisecond
 )
 
@@ -45,9 +45,11 @@ type session struct {
 	sessionKey sessionKey
 	client     *kgo.Client
 	inbox      *inbox // partitions that join the session, or may have to leave it
-	// respondedAt is the time at which the session sent the latest fetch that the source has answered.
+	// respondedAt is the time at which the session sent the latest fetch to which the source has
+	// responded.
 	respondedAt atomic.Pointer[time.Time]
-	// fetchInFlight says that a fetch is under way, and that the source has not throttled the one before.
+	// fetchInFlight indicates that a fetch is in progress, and that the source has not throttled
+	// the previous one.
 	fetchInFlight atomic.Bool
 	endsWanted    chan chan struct{} // asks watchEndOffsets for a round, after which it closes the value
 
@@ -184,7 +186,7 @@ func (s *session) checkAndFetch(ctx context.Context) error {
 }
 
 // planNextFetch decides which entries in todo take part in the next fetch, and returns those whose
-// request has changed. An entry that needs a check, or whose local log refuses appends, is removed
+// request has changed. An entry that needs a check, or whose local log rejects appends, is removed
 // from the source's fetch session and stays in todo.
 func (s *session) planNextFetch(now time.Time) (changed []*entry) {
 	for e := range s.todo {
@@ -231,7 +233,7 @@ func (s *session) applyStep(ctx context.Context, e *entry, step mirror.Step, log
 	case err != nil:
 		s.returnToRouter(e, err)
 	case step.Wait != nil:
-		s.source.recorder.notify(e.partition) // the follower may wait for its suspicion to be stored
+		s.source.recorder.notify(e.partition) // the follower may be waiting for its StaleKeyRisk to be stored
 		s.returnToRouter(e, step.Wait)
 	default:
 		return true

@@ -29,7 +29,7 @@ type checkResult struct {
 type checkResults map[key]*checkResult
 
 // noteResponse counts one response for a partition, keeps its error code, and returns the
-// partition's answer. It returns nil for a partition that was not asked about.
+// partition's result. It returns nil for a partition that was not requested.
 func (as checkResults) noteResponse(k key, code int16) *checkResult {
 	a := as[k]
 	if a != nil {
@@ -70,8 +70,8 @@ func (s *session) checkDivergence(ctx context.Context) error {
 	return nil
 }
 
-// applyCheckResult passes the source's complete answer to the partition's follower, and applies its
-// decision.
+// applyCheckResult passes the complete result of a check to the partition's follower, and applies
+// the follower's decision.
 func (s *session) applyCheckResult(ctx context.Context, e *entry, a *checkResult) {
 	if a.err == nil && (a.missing != 0 || a.Start < 0 || a.End < 0) {
 		a.err = errors.New("the broker's response is missing the partition's offsets or leader epoch")

@@ -9,18 +9,19 @@ import (
 	"github.com/karstlog/karst/internal/mirror"
 )
 
-// A fetch that waits at the source brings news of its records at once. But a session can go without
-// such a fetch for long: it may wait for the rate limit, for memory, for its local logs or for the
-// source's quota. The lag must stay true meanwhile, so a second goroutine of the session then asks
-// for the source's end offsets: before each report on the progress, and at intervals, because a
-// failover needs the lag when the source is gone.
+// A fetch that is waiting at the source reports new records immediately. But a session can have no
+// such fetch for a long time: it may be waiting for the rate limit, for memory, for its local logs
+// or for the source's quota. The lag must remain accurate in the meantime, so a second goroutine of
+// the session then requests the source's end offsets. It does so before each progress report, and
+// also periodically, because a failover needs the lag after the source has become unavailable.
 const (
 	endsInterval = time.Second
 	// endsWait is how long a report on the progress waits for the source's end offsets.
 	endsWait = time.Second
 )
 
-// watchEndOffsets asks for the source's end offsets while the session has no fetch there, until ctx ends.
+// watchEndOffsets requests the source's end offsets while the session has no fetch in flight, until
+// ctx ends.
 func (s *session) watchEndOffsets(ctx context.Context) {
 	ticker := time.NewTicker(endsInterval)
 	defer ticker.Stop()
@@ -39,8 +40,9 @@ func (s *session) watchEndOffsets(ctx context.Context) {
 	}
 }
 
-// listEndOffsets tells the followers of the session's partitions where the source's logs end. A follower
-// that gets no answer goes on counting the time for which the source has been silent.
+// listEndOffsets requests the source's end offsets, and passes them to the followers of the
+// session's partitions. A follower that gets no response keeps counting the time for which the
+// source has been unresponsive.
 func (s *session) listEndOffsets(ctx context.Context) {
 	var due []*entry
 	as := checkResults{}
@@ -69,8 +71,9 @@ func (s *session) listEndOffsets(ctx context.Context) {
 	}
 }
 
-// RefreshEndOffsets asks a mirror's source for the end offsets that it has not reported since a time, as a
-// fetch may be waiting at a broker that hangs. It reports whether all are that new afterwards.
+// RefreshEndOffsets requests the end offsets that a mirror's source has not reported since the
+// given time, because a fetch may be waiting at a hung broker. It reports whether all end offsets
+// are at least that recent afterwards.
 func (s *Set) RefreshEndOffsets(name string, since time.Time) bool {
 	s.mu.Lock()
 	src := s.mu.sources[name]
@@ -87,8 +90,8 @@ func (s *Set) RefreshEndOffsets(name string, since time.Time) bool {
 	return len(slices.DeleteFunc(old, isNew)) == 0
 }
 
-// refreshEnds makes the partitions' sessions ask for the source's end offsets: all, or only those
-// that have no fetch there. It waits at most endsWait for the answers.
+// refreshEnds makes the partitions' sessions request the source's end offsets: either all sessions,
+// or only those without a fetch in flight. It waits at most endsWait for the responses.
 func refreshEnds(parts []*partition, all bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), endsWait)
 	defer cancel()

@@ -18,10 +18,10 @@ import (
 
 // Fetch responses count against the broker's memory budget. A fetch that waits at the source must
 // not hold memory that others need meanwhile, but the size of a response is known only when it has
-// arrived. So there are two kinds of fetch. A session that keeps up asks for smallFetchBytes, may
-// wait at the source, and is charged for the response when it arrives. A session that is behind
-// first reserves up to largeFetchBytes, and asks the source to answer without waiting, so that it
-// holds the reservation only briefly.
+// arrived. There are therefore two kinds of fetch. A session that is caught up requests
+// smallFetchBytes, may wait at the source, and is charged for the response when it arrives. A
+// session that is behind first reserves up to largeFetchBytes, and asks the source to respond
+// without waiting, so that it holds the reservation only briefly.
 const (
 	smallFetchBytes = 256 << 10
 	largeFetchBytes = 4 << 20
@@ -30,10 +30,11 @@ const (
 	// the source, before it is fetched in a request of its own.
 	probeAfter = time.Second
 	maxProbes  = 16 // the most probes in one round of a session
-	// emptyConfirmPeriod is how long a fetch of one partition is repeated before its empty response is
-	// believed.
+	// emptyConfirmPeriod is how long a single-partition fetch is repeated before its empty response
+	// is trusted.
 	emptyConfirmPeriod = time.Second
-	// cleanupTTL is how long one reading of a topic's cleanup settings serves to judge its gaps.
+	// cleanupTTL is how long one reading of a topic's cleanup settings is used to evaluate its
+	// gaps.
 	cleanupTTL = time.Second
 
 	readCommitted = 1 // the isolation level
@@ -47,7 +48,7 @@ type remoteSession struct {
 	// forget has the partitions that the next fetch removes from the session, with their topic ids.
 	forget map[key]uuid.UUID
 	behind bool // the last response was large, so the source probably has more
-	// throttled says that the last response had a throttle time, which delays the next fetch.
+	// throttled indicates that the last response had a throttle time, which delays the next fetch.
 	throttled bool
 }
 
@@ -188,7 +189,7 @@ func (s *session) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.Fetch
 }
 
 // handleFetchResponse passes each partition of a response to handleFetchedPartition. For the
-// argument alone, see mirror.FetchResponse.Conclusive.
+// argument conclusive, see mirror.FetchResponse.Conclusive.
 func (s *session) handleFetchResponse(ctx context.Context, resp *kmsg.FetchResponse, conclusive bool) error {
 	var skipping []*entry
 	s.eachFetched(resp, func(e *entry, p *kmsg.FetchResponseTopicPartition) {
@@ -247,7 +248,7 @@ func (s *session) handleFetchedPartition(ctx context.Context, e *entry, p *kmsg.
 	var step mirror.Step
 	var behind bool
 	e.withFollower(func(f *mirror.Follower) { step, behind = f.HandleFetch(now, r, log), f.Behind(log.state) })
-	if r.OutOfRange { // back off, in case the source keeps refusing the offset
+	if r.OutOfRange { // back off, in case the source keeps rejecting the offset
 		step.Wait = fmt.Errorf("failed to fetch offset %d from the source: %w", r.Request.From, err)
 	}
 	if !s.applyStep(ctx, e, step, log) {
@@ -273,13 +274,13 @@ func (s *session) handleFetchedPartition(ctx context.Context, e *entry, p *kmsg.
 	}
 }
 
-// fetchStarvedPartitions fetches each starved partition in a request of its own.
+// fetchStarvedPartitions fetches each starved partition in a separate request.
 //
-// A compacted partition can get no records although the source's end is ahead, for two reasons.
-// Other partitions may have filled the responses, and then the records are still to come. Or
-// compaction has removed every batch up to the source's end, and then the copy must fill the gap or
-// it never catches up. A broker always returns a batch, if it has one, to a fetch of a single
-// partition, so only such a fetch tells the two cases apart.
+// A compacted partition can receive no records although the source's end offset is ahead, for two
+// reasons. Other partitions may have filled the responses, in which case the records are still to
+// come. Or compaction has removed every batch up to the source's end, in which case the mirror must
+// fill the gap or it never catches up. A broker always returns a batch, if it has one, to a fetch
+// of a single partition, so only such a fetch distinguishes the two cases.
 func (s *session) fetchStarvedPartitions(ctx context.Context) error {
 	now, probes := time.Now(), 0
 	for e, since := range s.starved {
@@ -304,18 +305,20 @@ func (s *session) fetchStarvedPartitions(ctx context.Context) error {
 	return nil
 }
 
-// fetchSingle sends a fetch for one partition, and returns the response and the size of its records.
-// For the result alone, see mirror.FetchResponse.Conclusive.
+// fetchSingle sends a fetch for one partition, and returns the response and the size of its
+// records. For the result conclusive, see mirror.FetchResponse.Conclusive.
 //
-// A Karst source that limits reads from its disks answers without records too. It reports that as a
-// throttle time only if the fetch may wait, and if the connection has read nothing else for a
-// second. So a fetch whose response lacks expected records is repeated for longer than that.
+// A Karst source that throttles reads from its disks also responds without records. It reports that
+// as a throttle time only if the fetch may wait, and if the connection has read nothing else for a
+// second. A fetch whose response is missing expected records is therefore repeated for longer than
+// that.
 //
-// Other sources, such as an overloaded Event Hubs, answer without records for any length of time,
-// and do not say so. So an empty response counts only while the source gives earlier records.
+// Other sources, such as an overloaded Event Hubs, respond without records for any length of time,
+// and give no indication of it. An empty response therefore counts only while the source does
+// return earlier records.
 func (s *session) fetchSingle(ctx context.Context, e *entry, req *kmsg.FetchRequest,
 ) (resp *kmsg.FetchResponse, size int, conclusive bool, err error) {
-	if !e.onlyEmptyFetches.Load() { // that can last, and the session's other partitions wait meanwhile
+	if !e.onlyEmptyFetches.Load() { // otherwise waiting would keep delaying the session's other partitions
 		req.MaxWaitMillis = int32(fetchWait.Milliseconds())
 	}
 	for began, first := time.Now(), true; ; first = false {
@@ -341,8 +344,8 @@ func (s *session) fetchSingle(ctx context.Context, e *entry, req *kmsg.FetchRequ
 	}
 }
 
-// returnsRecords reports whether the source has offsets before e's fetch offset, and answers a fetch
-// at its log start with records.
+// returnsRecords reports whether the source has offsets before e's fetch offset, and returns
+// records for a fetch at its log start offset.
 func (s *session) returnsRecords(ctx context.Context, e entry, start int64) bool {
 	if start >= e.request.From {
 		return false
@@ -352,8 +355,8 @@ func (s *session) returnsRecords(ctx context.Context, e entry, start int64) bool
 	return err == nil && size > 0
 }
 
-// expectsRecords reports whether a response for one partition says that its log goes on after the
-// fetch offset.
+// expectsRecords reports whether a response for one partition indicates that its log extends beyond
+// the fetch offset.
 func expectsRecords(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) bool {
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
 		return false
@@ -371,9 +374,10 @@ func readableEnd(req *kmsg.FetchRequest, p *kmsg.FetchResponseTopicPartition) in
 }
 
 // onSourceDisk reports whether the offset that was just fetched is known to be on the source's
-// disks and not only in its tiered storage. A slow read from tiered storage gives an empty response
-// too. Confluent's servers tier compacted topics. And after any source has changed a topic from
-// compaction to tiering, the copy stays compacted for a while.
+// disks, and not only in its tiered storage. A slow read from tiered storage also yields an empty
+// response. This matters for a compacted mirror topic in two cases: Confluent's servers tier
+// compacted topics, and after any source has changed a topic from compaction to tiering, the mirror
+// topic remains compacted for a while.
 func (s *session) onSourceDisk(ctx context.Context, e *entry) bool {
 	const earliestLocal, firstVersionWithLocal = -4, 8
 	req := kmsg.NewPtrListOffsetsRequest()

@@ -1,21 +1,21 @@
 // Package fetcher copies records from the sources of mirrors into the partitions that this broker
 // leads. Package mirror makes the decisions.
 //
-// It fetches as a plain consumer at read_uncommitted, with one fetch session (KIP-227) for each
+// It fetches as an ordinary consumer at read_uncommitted, with one fetch session (KIP-227) for each
 // broker of a source, so an idle partition costs nothing. A partition belongs to one goroutine at a
-// time. The router finds its leader at the source and gives it to that broker's session. After any
-// error the session hands the partition back, and the router tries again after a pause. So one
-// failing partition holds up no other, and every retry begins with fresh metadata and a check of
-// the local log against the source.
+// time. The router finds its leader at the source and assigns it to that broker's session. After
+// any error the session hands the partition back, and the router retries after a backoff. One
+// failing partition therefore does not block the others, and every retry begins with fresh metadata
+// and a check of the local log against the source.
 //
-//	set.go        follows the local metadata: which mirrored partitions this broker leads
-//	source.go     one mirror's clients and goroutines
-//	router.go     finds the leaders at the source
-//	session*.go   checks the local logs against the source, fetches, and watches its end offsets
-//	recorder.go   moves log starts, and stores failures in the metadata
-//	comparer.go   compares the keys with the source's after a gap
-//	compaction.go lets leaders and followers compact what the source compacts
-//	partition.go  one partition's state
+//	set.go         follows the local metadata: which mirror partitions this broker leads
+//	source.go      one mirror's clients and goroutines
+//	router.go      finds the leaders at the source
+//	session*.go    checks the local logs against the source, fetches, and watches its end offsets
+//	recorder.go    advances log start offsets, and stores failures in the metadata
+//	comparer.go    compares the keys with the source's after a gap
+//	compaction.go  lets leaders and followers compact what the source compacts
+//	partition.go   one partition's state
 package fetcher
 
 import (

@@ -21,7 +21,8 @@ import (
 )
 
 const (
-	// requestTimeout is how long a broker of the source may take to answer, as request.timeout.ms.
+	// requestTimeout is how long a broker of the source may take to respond, like
+	// request.timeout.ms.
 	requestTimeout = 30 * time.Second
 	// maxResponseBytes is large enough for any batch that a source can hold. A fetch response has its
 	// first batch in full, whatever size was asked for.

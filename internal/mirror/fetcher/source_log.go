@@ -59,7 +59,8 @@ func (l *sourceLog) Read(from int64, committed bool) (mirror.Page, error) {
 	return page, nil
 }
 
-// trimmedPage returns a page that has only the source's log start, which a refused fetch lacks.
+// trimmedPage returns a page that has only the source's log start offset, which an
+// OFFSET_OUT_OF_RANGE response does not include.
 func (l *sourceLog) trimmedPage() (mirror.Page, error) {
 	result := &checkResult{}
 	err := listOffsets(l.ctx, l.session.broker(), []*entry{&l.entry}, checkResults{l.entry.key: result},
@@ -82,8 +83,9 @@ func (l *sourceLog) OpenTxns() (open []mirror.OpenTxn) {
 	return open
 }
 
-// refreshCleanup tells the due partitions' followers the settings that decide what the source's cleaner
-// removes. A topic for which the source refuses them keeps the zero value.
+// refreshCleanup reads the settings that determine what the source's log cleaner removes, and
+// passes them to the followers of the given partitions. A topic for which the source rejects the
+// request gets the zero value.
 func (s *session) refreshCleanup(ctx context.Context, due []*entry) error {
 	var topics []string
 	for same := range byTopic(due) {

@@ -159,14 +159,15 @@ func (s *Service) aclAndQuotaReport(r sourceSecurity, plan mirror.AccessPlan) kc
 type sourceSecurity struct {
 	mirror.SourceAccess
 	groups []string // see mirror.AccessScope
-	// missing has a note for each permission that the mirror's user lacks at the source.
+	// missing has a note for each permission that the mirror's user does not have at the source.
 	missing []kctlmsg.MirrorNote
 	skipped []string
 	err     error // the first error other than a missing permission
 }
 
-// readSourceSecurity reads nothing if the source's origins fail, because a copy of this cluster's
-// rule cannot be recognised without them.
+// readSourceSecurity reads the source's ACLs and quotas. It returns no rules if the source's
+// origins cannot be read, because a copy of one of this cluster's rules cannot be recognised
+// without them.
 func (s *Service) readSourceSecurity(ctx context.Context, source *kgo.Client, settings map[string]string,
 ) (r sourceSecurity) {
 	origins, err := mirror.ReadRulesWithOrigins(func() (mirror.Origins, error) {
@@ -195,8 +196,9 @@ func readRules(ctx context.Context, source *kgo.Client, settings map[string]stri
 	return r
 }
 
-// noteError stores why something is unknown, if it is. denied is the note about a missing
-// permission. A feature that the source lacks or has disabled is no error.
+// noteError records why the source's ACLs or quotas could not be read, if err is not nil. denied is
+// the note for a missing permission. A feature that the source does not support or has disabled is
+// not an error.
 func (r *sourceSecurity) noteError(what string, err error, denied kctlmsg.MirrorNote) {
 	switch {
 	case err == nil, errors.Is(err, kerr.SecurityDisabled), errors.Is(err, kerr.UnsupportedVersion):

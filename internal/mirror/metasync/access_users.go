@@ -17,8 +17,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// The list of the source's SCRAM users only tells the operator whom to create here. So it is read
-// apart from the ACLs and offsets, nothing waits for it, and a failure is only a note.
+// The list of the source's SCRAM users only informs the operator which users to create locally. It
+// is therefore read separately from the ACLs and offsets, nothing waits for it, and a failure
+// results only in a note.
 
 // usersTimeout bounds one attempt to list the source's users.
 const usersTimeout = 2 * time.Second
@@ -36,8 +37,9 @@ func (c *Syncer) ListUsers(ctx context.Context, source *kgo.Client) {
 	}
 }
 
-// usersReport names the source's users that do not exist here. For a mirror that has adopted
-// topics, it also names the users that exist only here, because the source may have deleted them.
+// usersReport lists the source's users that do not exist locally. For a mirror that has adopted
+// topics, it also lists the users that exist only locally, because the source may have deleted
+// them.
 func (s *Service) usersReport(ctx context.Context, source *kgo.Client, adopted bool) (e kctlmsg.MirrorMetadata) {
 	ctx, cancel := context.WithTimeout(ctx, usersTimeout)
 	defer cancel()

@@ -38,12 +38,13 @@ func (c *Syncer) SyncGroups(ctx context.Context, source *kgo.Client) error {
 	return err
 }
 
-// NeedsRetry reports whether the last SyncGroups has left offsets unread or unwritten for a passing reason.
+// NeedsRetry reports whether the last SyncGroups left offsets unread or unwritten because of a
+// transient error.
 func (c *Syncer) NeedsRetry() bool { return c.needsRetry.Load() }
 
-// FinalSync copies group offsets, ACLs and quotas for the last time before the cut-over of some
+// FinalSync copies group offsets, ACLs and quotas for the last time before the cutover of some
 // topics. All records of those topics must have been copied. If it returns notes or an error, the
-// cut-over must wait and call FinalSync again.
+// cutover must wait and call FinalSync again.
 func (c *Syncer) FinalSync(ctx context.Context, source *kgo.Client, topics []string) ([]kctlmsg.MirrorNote, error) {
 	if len(topics) == 0 {
 		return nil, c.SyncAccess(ctx, source)
@@ -66,12 +67,12 @@ func (c *Syncer) FinalSync(ctx context.Context, source *kgo.Client, topics []str
 }
 
 // syncGroups reads the groups' offsets at the source and sends them to the local coordinators. It
-// covers cutoverTopics, or all topics that are being copied if that is nil. It returns a note for
-// each group that a cut-over would have to wait for.
+// covers cutoverTopics, or all topics that are being mirrored if that is nil. It returns a note for
+// each group that a cutover would have to wait for.
 //
-// Every round sends all offsets, and the coordinators skip those that they already have. So a
-// failed write needs no bookkeeping: the next round repeats it. A group that cannot be read or
-// written holds up no other group.
+// Every round sends all offsets, and the coordinators skip those that they already have. A failed
+// write therefore needs no bookkeeping: the next round repeats it. A group that cannot be read or
+// written does not block any other group.
 func (c *Syncer) syncGroups(ctx context.Context, source *kgo.Client, cutoverTopics []string,
 ) (waiting []kctlmsg.MirrorNote, _ error) {
 	if err := c.groupsLock.Acquire(ctx); err != nil {
@@ -106,8 +107,8 @@ func (c *Syncer) syncGroups(ctx context.Context, source *kgo.Client, cutoverTopi
 			c.groups.Store(&r.report)
 		}
 	case c.finished && len(mirror.ActiveCutovers(c.o.Image(), m)) > 0:
-		// The copy may have ended during this round, and the coordinators then had nothing to say.
-		// The report of the cut-over's own round is the one that the user must get to see.
+		// Mirroring may have ended during this round, in which case the coordinators reported
+		// nothing. The user must see the report of the cutover's own round instead.
 	default:
 		c.finished = false
 		c.groups.Store(&r.report)
@@ -142,7 +143,7 @@ type groupsRound struct {
 	unwritten bool // see NeedsRetry
 }
 
-// wait adds a note that is shown in the status and holds up a cut-over.
+// wait adds a note that is shown in the status and blocks a cutover.
 func (r *groupsRound) wait(n kctlmsg.MirrorNote) {
 	r.report.Skipped, r.waiting = append(r.report.Skipped, n), append(r.waiting, n)
 }
@@ -224,7 +225,8 @@ func (r *groupsRound) offsetsToSend() (due []*wire.PbSourceGroup) {
 	return due
 }
 
-// send gives groups to their coordinators, notes the results, and returns the groups that are done.
+// send sends groups to their coordinators, records the results, and returns the groups that are
+// done.
 func (r *groupsRound) send(ctx context.Context, groups []*wire.PbSourceGroup) (done []*sourcecluster.Group) {
 	for _, g := range groups {
 		g.CopiedTopics = r.copiedTopics(string(g.Id))

@@ -23,12 +23,13 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// This file is the side of the local group coordinator. It gets the source's offsets from the
-// controller, compares them with those of its groups, asks the partitions' leaders for their high
-// watermarks, and commits. The controller does not decide this, because only the coordinator knows
-// whether a group has members or has committed here. The coordinator judges by its own metadata
-// whether a topic is still being copied, so a call that arrives after a cut-over writes nothing. It
-// reports a group as done only once the group's offsets are on the disks.
+// This file is the local group coordinator's side of offset syncing. The coordinator receives the
+// source's offsets from the controller, compares them with those of its groups, asks the partition
+// leaders for their high watermarks, and commits. The controller does not make this decision,
+// because only the coordinator knows whether a group has members or has committed locally. The
+// coordinator uses its own metadata to determine whether a topic is still being mirrored, so a call
+// that arrives after a cutover writes nothing. It reports a group as done only once the group's
+// offsets have been synced to disk.
 
 const (
 	// maxCommits is the most groups whose offsets are committed at the same time.
@@ -36,8 +37,8 @@ const (
 	syncTimeout = 10 * time.Second
 )
 
-// API returns the handler, for the port between brokers, with which a coordinator receives offsets
-// from the controller.
+// API returns the handler with which a coordinator receives offsets from the controller on the
+// cluster port.
 func (s *Service) API() protocol.API {
 	return wire.MirrorOffsets.Route(func(c *protocol.Call, q *wire.PbCopyOffsets) {
 		wire.MirrorOffsets.Reply(c, s.commitCopiedOffsets(c.Ctx(), q))
@@ -51,9 +52,9 @@ type groupSync struct {
 	local  *localGroup
 	due    []offsetUpdate          // the offsets that may have to be written
 	gone   []group.CommittedOffset // the offsets to remove
-	rewind []truncatedOffset       // the offsets that may have to move back
+	rewind []truncatedOffset       // the offsets that may have to be rewound
 	note   string                  // for the status, about a local offset that differs from the source's and is kept
-	cause  kctlmsg.Cause           // of the remark
+	cause  kctlmsg.Cause           // of the note
 	err    error
 }
 
@@ -63,16 +64,17 @@ type offsetUpdate struct {
 	local  mirror.LocalOffset
 }
 
-// errInUse says that the group's consumers have already moved to this cluster. It does not hold up
-// a cut-over.
+// errInUse indicates that the group's consumers have already migrated to this cluster. It does not
+// block a cutover.
 var errInUse = errors.New("has active members in this cluster, so its offsets are not copied")
 
-// errPositionLost holds up a cut-over. The group has members here, so its offsets in the topic that
-// is being cut over cannot be copied, and after the cut-over they never would be.
+// errPositionLost blocks a cutover. The group has local members, so its offsets in the topic that
+// is being cut over cannot be copied, and after the cutover they never would be.
 var errPositionLost = errors.New("it has active members in this cluster, and would not resume from its position on the source")
 
-// These keep a mirror from having caught up, because a failover would find offsets that the group
-// has left behind. A site that is back has its old members and transactions until they expire.
+// These errors prevent a mirror from being caught up, because after a failover the group would
+// resume from outdated offsets. A site that comes back online keeps its old group members and
+// transactions until they expire.
 var (
 	errOldMembers = errors.New("its offsets cannot be updated while it has members in this cluster; stop those " +
 		"consumers and wait for their sessions to expire, or add the group to groups.exclude")
@@ -81,8 +83,8 @@ var (
 		"`kctl txn abort`")
 )
 
-// blockedByMembers notes that the group's members keep its offset o in t from being corrected.
-// atCutover is what a cut-over then waits for.
+// blockedByMembers records that the group's members prevent its offset o in t from being corrected.
+// atCutover is the error to report if a cutover of t is in progress.
 func (g *groupSync) blockedByMembers(im *metadata.Image, name string, t *metadata.Topic, o mirror.LocalOffset,
 	atCutover error,
 ) {
@@ -127,10 +129,10 @@ func (s *Service) commitCopiedOffsets(ctx context.Context, q *wire.PbCopyOffsets
 	return a
 }
 
-// awaitSynced waits until the groups' offsets are on the disks, and sets an error on the groups for
-// which that fails. After a cut-over, nothing would copy again an offset that a power cut has
-// taken. It also covers groups with nothing to write, because an earlier call may have written
-// their offsets and then failed to sync them.
+// awaitSynced waits until the groups' offsets have been synced to disk, and sets an error on the
+// groups for which that fails. After a cutover, an offset that is lost in a power loss would never
+// be copied again. It also covers groups with nothing to write, because an earlier call may have
+// written their offsets and then failed to sync them.
 func (s *Service) awaitSynced(ctx context.Context, groupSyncs []*groupSync) {
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
@@ -183,7 +185,7 @@ func targetTopic(im *metadata.Image, name string, tp group.TopicPartition) *meta
 	return t
 }
 
-// isStopping reports whether a cut-over of the topic is waiting.
+// isStopping reports whether a cutover of the topic is in progress.
 func isStopping(im *metadata.Image, t *metadata.Topic) bool {
 	_, mt, mirrored := metadata.MirrorsOf(im).ForTopic(t)
 	return mirrored && mt.State == metadata.MirrorStopping
@@ -240,13 +242,13 @@ func (s *Service) findOffsetsToWrite(ctx context.Context, name string, source *w
 
 type ranges map[group.TopicPartition]mirror.OffsetRange
 
-// offsetRanges asks the local leaders for the log start and the high watermark of each partition
-// with an offset to write. It leaves out the partitions whose leaders did not answer.
+// offsetRanges asks the local leaders for the log start offset and the high watermark of each
+// partition with an offset to write. It omits the partitions whose leaders did not respond.
 func (s *Service) offsetRanges(ctx context.Context, groupSyncs []*groupSync) ranges {
 	var asked []coordinator.Lag
 	seen := map[group.TopicPartition]bool{}
-	// Each partition is asked about once. The offset in the question is beyond any log's end, so
-	// that the leader need not read a record to answer.
+	// Each partition is queried once. The offset in the query is beyond the end of any log, so that
+	// the leader need not read a record to respond.
 	ask := func(tp group.TopicPartition) {
 		if !seen[tp] {
 			at := coordinator.LagQuery{Topic: tp.Topic, Partition: tp.Partition, Offset: math.MaxInt64}
@@ -272,8 +274,8 @@ func (s *Service) offsetRanges(ctx context.Context, groupSyncs []*groupSync) ran
 	return logs
 }
 
-// commitGroupOffsets commits a group's offsets in the partitions that logs has. It returns an error
-// if logs lacks one of the group's partitions, after it has committed the others.
+// commitGroupOffsets commits a group's offsets in the partitions that logs contains. If one of the
+// group's partitions is missing from logs, it commits the others and then returns an error.
 func (s *Service) commitGroupOffsets(ctx context.Context, name string, g *groupSync, logs ranges) (missing error) {
 	im := s.o.Image()
 	var offsets []group.CommitOffset
@@ -303,7 +305,7 @@ func noLeaderError(tp group.TopicPartition) error {
 }
 
 // writeOffsets commits offsets without being a member of the group, as an admin tool does. The
-// group refuses such a commit once it has a member.
+// group rejects such a commit once it has a member.
 func (s *Service) writeOffsets(ctx context.Context, g *groupSync, offsets []group.CommitOffset) error {
 	switch {
 	case len(offsets) == 0:
@@ -355,8 +357,8 @@ func (g *groupSync) result(name string) *wire.PbGroupCopied {
 	switch {
 	case g.err == nil:
 		return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_DONE, Reason: g.note, Cause: string(g.cause)}
-	// If a member has joined meanwhile, a mirror tries again, to see whether the group is left
-	// behind.
+	// If a member has joined in the meantime, a mirror retries, to check whether the group would
+	// lose its position.
 	case is(errInUse), name == noMirror && is(group.ErrUnknownMember, group.ErrNonEmpty):
 		return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_DONE, Reason: errInUse.Error()}
 	case is(errPastTruncation):

@@ -14,22 +14,23 @@ import (
 	"github.com/karstlog/karst/internal/mirror"
 )
 
-// This file is the coordinator's side of the offsets that the source lacks. The controller says
-// what the source has confirmed. The coordinator looks at each offset again, and then removes it,
-// moves it back to where the log was cut, or keeps it.
+// This file is the coordinator's side of handling local-only offsets, which the source does not
+// have. The controller reports what the source has confirmed. The coordinator examines each offset
+// again, and then removes it, rewinds it to the offset at which the log was truncated, or keeps it.
 
-// errPastTruncation holds up a cut-over. The group's offset must move back, which its members prevent.
+// errPastTruncation blocks a cutover. The group's offset must be rewound, but its members prevent
+// that.
 var errPastTruncation = errors.New("has active members in this cluster and would skip records, because a mirror recovery " +
 	"truncated the log below its offset; stop its members in this cluster")
 
-// truncatedOffset is an offset from before the adoption, in a log that was cut since.
+// truncatedOffset is an offset from before the adoption, in a log that has since been truncated.
 type truncatedOffset struct {
 	group.TopicPartition
 	localOffset
 	truncatedAt int64
 }
 
-// planLocalOnly decides about the offsets of a group that the source does not supply.
+// planLocalOnly decides what to do with the offsets of a group that the source does not return.
 func (g *groupSync) planLocalOnly(im *metadata.Image, name string, localOnly []*wire.PbLackingOffset) {
 	movedHere := map[string]bool{}
 	for tp, o := range g.local.offsets {
@@ -43,7 +44,8 @@ func (g *groupSync) planLocalOnly(im *metadata.Image, name string, localOnly []*
 		}
 		if (mirror.LocalOnlyOffset{Confirmed: l.Confirmed, CopiedFromHere: l.CopiedFromHere}).
 			ShouldRemove(o.LocalOffset, movedHere[tp.Topic]) {
-			// Members that read the topic from a copied offset have chosen to go on from there.
+			// Members that consume the topic from a copied offset have chosen to continue from
+			// there.
 			if !g.local.inUse {
 				g.gone = append(g.gone, group.CommittedOffset{TopicPartition: tp, Offset: o.stored})
 			} else if !o.Copied || !g.local.subscribed[tp.Topic] {
@@ -66,7 +68,7 @@ func (g *groupSync) planLocalOnly(im *metadata.Image, name string, localOnly []*
 	}
 }
 
-// retainedOffsetNote is the note about an offset that stays, at the offset at.
+// retainedOffsetNote returns the note about a local-only offset that is kept. at is its new value.
 func retainedOffsetNote(tp group.TopicPartition, o localOffset, at int64) string {
 	if o.Stale {
 		return fmt.Sprintf("has no offset for %s-%d on the source and will resume at %d, the lower of its previous "+

@@ -12,10 +12,10 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// CutoverBlockers returns a note for each group that a cut-over of some topics must wait for. These are the
-// groups that have members at the source and read one of the topics or have offsets in one, those
-// that cannot be read, and those that would run finished jobs again. Groups that the mirror's
-// filters exclude do not count.
+// CutoverBlockers returns a note for each group that a cutover of some topics must wait for. These
+// are the groups that have members at the source and consume one of the topics or have offsets in
+// one, the groups that cannot be read, and the share groups that would receive already processed
+// records again. Groups that the mirror's filters exclude do not count.
 func (c *Syncer) CutoverBlockers(ctx context.Context, source *kgo.Client, topics []string) ([]kctlmsg.MirrorNote, error) {
 	m, settings, err := c.mirror()
 	if m == nil {
@@ -50,8 +50,8 @@ func (c *Syncer) CutoverBlockers(ctx context.Context, source *kgo.Client, topics
 	return capNotes(append(waiting, unconfirmedRedeliveries(m, r)...)), nil
 }
 
-// unconfirmedRedeliveries returns notes about the finished jobs that a cut-over without the user's consent
-// would run again.
+// unconfirmedRedeliveries returns notes about the already processed records that a cutover would
+// redeliver to share groups, if the user has not confirmed that.
 func unconfirmedRedeliveries(m *metadata.Mirror, r sourcecluster.Groups) (notes []kctlmsg.MirrorNote) {
 	for _, g := range r.All {
 		for _, entry := range mirror.Redeliveries(g.ID, g.Finished) {

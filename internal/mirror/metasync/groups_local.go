@@ -16,9 +16,9 @@ import (
 	"github.com/karstlog/karst/internal/mirror"
 )
 
-// This file is how a coordinator reads its own groups for a mirror: where each offset is, and who
+// This file reads a coordinator's own groups for a mirror: the position of each offset, and who
 // wrote it. The controller keeps no list of the offsets that it has sent. It asks the coordinators
-// in every round, so it also finds what the source removed while no controller was watching.
+// in every round, so it also finds what the source removed while no controller was running.
 
 // localGroup is a group of this cluster, with its offsets in the topics that exist.
 type localGroup struct {
@@ -26,7 +26,7 @@ type localGroup struct {
 	exists     bool
 	share      bool
 	inUse      bool            // the group has members
-	subscribed map[string]bool // has each topic with offsets, and says whether members read it
+	subscribed map[string]bool // has each topic with offsets; true if members consume it
 	committed  []group.CommittedOffset
 	pending    []group.CommittedOffset // in open transactions
 	states     []share.PartitionOffset // the partitions for which a share group has a state
@@ -36,7 +36,8 @@ type localGroup struct {
 type localOffset struct {
 	mirror.LocalOffset
 	stored group.Offset // for a share group, only Offset and CommitTime are set
-	// acknowledged says that a share group has finished with some records above its start offset.
+	// acknowledged indicates that a share group has already processed some records above its start
+	// offset.
 	acknowledged bool
 }
 
@@ -98,8 +99,8 @@ func (s *Service) loadOffsets(ctx context.Context, im *metadata.Image, name stri
 	}
 	starts, err := s.o.Groups.ShareLags(ctx, l.id, l.states)
 	for _, start := range starts {
-		// A reset stores no leader epoch, and the first read stores the partition's, which is above
-		// 0 in a copy.
+		// A reset stores no leader epoch, and the first read stores the partition's epoch, which is
+		// above 0 in a mirror topic.
 		local := mirror.OffsetHistory{
 			WrittenMillis: start.Committed.UnixMilli(), AdoptedMillis: adoptedMillis(im, name, start.Topic),
 			Unread: start.LeaderEpoch <= 0, CopiedBefore: copied[start.Topic],
@@ -131,7 +132,7 @@ func wasRewound(im *metadata.Image, name string, t *metadata.Topic, partition in
 }
 
 // pointsPastLostRecords reports whether a client has committed an offset after reading records that
-// a recovery has given up since. The commit's leader epoch shows that, if this broker has a
+// a recovery has since discarded. The commit's leader epoch reveals that, if this broker has a
 // replica.
 func (s *Service) pointsPastLostRecords(im *metadata.Image, name string, o group.CommittedOffset) bool {
 	t := targetTopic(im, name, o.TopicPartition)
@@ -147,7 +148,7 @@ func (s *Service) pointsPastLostRecords(im *metadata.Image, name string, o group
 	return s.o.Groups.ResumeOffset(o.Partition, &o.Offset) < o.Offset.Offset
 }
 
-// listLocalGroups answers the controller's request for the groups of some partitions of
+// listLocalGroups serves the controller's request for the groups of some partitions of
 // __consumer_offsets.
 func (s *Service) listLocalGroups(ctx context.Context, name string, partitions []int32) *wire.PbOffsetsCopied {
 	failed := func(err error) *wire.PbOffsetsCopied {
@@ -177,7 +178,7 @@ func (s *Service) listLocalGroups(ctx context.Context, name string, partitions [
 		}
 		byTopic := map[string]*wire.PbLocalTopic{}
 		for tp, o := range l.offsets {
-			if !isMirroring(im, name, tp.Topic) { // what was committed before an adoption shows no use since
+			if !isMirroring(im, name, tp.Topic) { // a commit from before the adoption does not mean that the group is in use
 				out.UsedHere = out.UsedHere || o.stored.CommitTime >= adopted
 				continue
 			}
@@ -200,7 +201,8 @@ func lastAdoptionMillis(m *metadata.Mirror) (last int64) {
 	return last
 }
 
-// isMirroring reports whether a local topic is a copy of the named mirror that has not ended.
+// isMirroring reports whether a local topic belongs to the named mirror, and its mirroring has not
+// ended.
 func isMirroring(im *metadata.Image, name, topic string) bool {
 	t, ok := im.Topic(topic)
 	if !ok {

@@ -15,10 +15,11 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// This file is the controller's side of the offsets that this cluster has and the source lacks.
+// This file is the controller's side of handling local-only offsets: those that this cluster has
+// and the source does not.
 //
-// If the source deletes a share group while the controller here changes, the group's start offsets
-// can stay behind. The mirror's status then names the group.
+// If the source deletes a share group while the local controller changes, the group's start offsets
+// can remain. The mirror's status then reports the group.
 
 // localGroups are this cluster's groups by id, as their coordinators list them for a mirror.
 type localGroups map[string]*wire.PbLocalGroup
@@ -27,7 +28,8 @@ func (l localGroups) hasOffsets(id, topic string) bool {
 	return slices.ContainsFunc(l[id].GetTopics(), func(t *wire.PbLocalTopic) bool { return t.Name == topic })
 }
 
-// listLocal asks all coordinators for their groups. With an error, it returns those of the others.
+// listLocal asks all coordinators for their groups. If some fail, it returns an error and the
+// groups of the others.
 func (c *Syncer) listLocal(ctx context.Context, version uint64) (all localGroups, err error) {
 	for try := 1; ; try++ {
 		byLeader := map[metadata.BrokerID][]int32{}
@@ -56,9 +58,9 @@ func (c *Syncer) listLocal(ctx context.Context, version uint64) (all localGroups
 	}
 }
 
-// localOnlyGroup is a local group with the offsets for which the source supplies none. It has the
-// type that it has here, which differs from the source's if it was deleted there and its name was
-// used again.
+// localOnlyGroup is a local group with the partitions for which the source returns no offset. It
+// has the group's local type, which differs from the source's if the group was deleted there and
+// its name was reused.
 type localOnlyGroup struct {
 	*sourcecluster.Group
 	partitions []group.TopicPartition
@@ -82,8 +84,8 @@ func (r *groupsRound) findLocalOnly() (groups []localOnlyGroup) {
 	return groups
 }
 
-// syncRemovals has the coordinators remove the offsets that the source has removed, and correct
-// the others that it lacks. It reports whether there were any.
+// syncRemovals has the coordinators remove the offsets that the source has removed, and correct the
+// other local-only offsets. It reports whether there were any local-only offsets.
 func (r *groupsRound) syncRemovals(ctx context.Context) bool {
 	groups := r.findLocalOnly()
 	failure := r.confirm(ctx, groups)

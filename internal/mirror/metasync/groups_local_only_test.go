@@ -89,7 +89,7 @@ func TestOffsetsDeletedAtSourceAreRemovedAfterControllerChange(t *testing.T) {
 	r.wantOffset("local", 1)
 }
 
-// Older releases stored mirrors without KeepOrigins, as the rig does.
+// Older releases stored mirrors without KeepOrigins, as the fixture does.
 func TestMirrorOfAnOlderReleaseStartsToRecordItsGroups(t *testing.T) {
 	r := newFixture(t, nil)
 	if r.Quorum.Image().Security().InUse(metadata.MirrorOriginsFeature) {

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// groupsReport counts the groups that were read, and names what could not be.
+// groupsReport counts the groups that were read, and reports those that could not be read.
 func groupsReport(r sourcecluster.Groups) (e kctlmsg.MirrorMetadata) {
 	for _, p := range r.Unmatched {
 		e.Skipped = append(e.Skipped, notef("The pattern %q matches no group: the group does not exist on the "+
@@ -44,8 +44,9 @@ func unreadNote(g *sourcecluster.Group) kctlmsg.MirrorNote {
 	return groupNotef(g.ID, "could not be read from the source: %s", g.Err)
 }
 
-// hiddenGroupsNote keeps a mirror from catching up only if it copies no offsets at all. A standby
-// whose user sees just its own groups does its job.
+// hiddenGroupsNote returns the note about hidden groups. It prevents a mirror from being caught up
+// only if the mirror copies no offsets at all, because a standby whose user can see only the
+// relevant groups works as intended.
 func hiddenGroupsNote(r sourcecluster.Groups) kctlmsg.MirrorNote {
 	if slices.ContainsFunc(r.All, (*sourcecluster.Group).Exists) {
 		return mirror.HiddenGroupsEntry().Note("")

@@ -12,14 +12,14 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// This file keeps, for each topic, the groups that the mirror has copied. After a return, the other
-// site removes its own offsets of such a group if this one lacks them. So a group enters the record
-// only once its offsets are here, and leaves it when the mirror has removed them: a record that
-// says too little keeps an offset, but one that says too much would lose it. The controller also
-// keeps the record in memory, for the time between the copy of a group and the round that succeeds
-// in storing that.
+// This file records, for each topic, the groups that the mirror has copied. After a failback, the
+// other site removes its own offsets of such a group if this site does not have them. A group
+// therefore enters the record only once its offsets exist locally, and leaves it when the mirror
+// has removed them: an incomplete record only keeps an offset, but a wrong entry would lose one.
+// The controller also keeps the record in memory, for the time between copying a group and the
+// round that succeeds in storing that fact.
 
-// groupMemory is what a Copier remembers between rounds besides the source's offsets. groupsLock
+// groupMemory is what a Syncer remembers between rounds besides the source's offsets. groupsLock
 // guards it.
 type groupMemory struct {
 	copied     map[uuid.UUID][]string // in addition to metadata.MirrorTopic.Groups, by the local topic's id
@@ -58,8 +58,8 @@ func sortedUnion(a, b []string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
 }
 
-// rememberCopiedGroups notes in memory the groups that their coordinators have taken. It reports
-// whether one of them had no offsets here when the round began.
+// rememberCopiedGroups records in memory the groups that their coordinators have accepted. It
+// reports whether one of them had no local offsets when the round began.
 func (r *groupsRound) rememberCopiedGroups(done []*sourcecluster.Group) (isNew bool) {
 	added := map[uuid.UUID][]string{}
 	for _, g := range done {
@@ -75,8 +75,8 @@ func (r *groupsRound) rememberCopiedGroups(done []*sourcecluster.Group) (isNew b
 	return isNew
 }
 
-// recordCopiedGroups brings the record of the round's topics up to date. outdated says that the
-// round has added or removed offsets since it listed the local groups.
+// recordCopiedGroups updates the stored list of copied groups for the round's topics. outdated
+// indicates that the round has added or removed offsets since it listed the local groups.
 func (r *groupsRound) recordCopiedGroups(ctx context.Context, outdated bool) error {
 	local := r.local
 	if outdated {
@@ -108,8 +108,8 @@ func (r *groupsRound) recordCopiedGroups(ctx context.Context, outdated bool) err
 	return err
 }
 
-// alterMirror proposes the change that decide makes of the mirror as it is now, unless that is
-// empty. After a conflict with another change, decide is called again.
+// alterMirror calls decide with the current state of the mirror, and proposes the resulting change
+// unless it is empty. After a conflict with another change, decide is called again.
 func (c *Syncer) alterMirror(ctx context.Context, decide func(controller.View, *metadata.Mirror) metadata.AlterMirror,
 ) (err error) {
 	for range maxConflictTries {

@@ -14,7 +14,7 @@ import (
 // A restore from a backup commits the backup's group offsets with the same code with which a mirror
 // commits the offsets of its source.
 
-// noMirror, in place of a mirror's name, says that the offsets come from a restore.
+// noMirror, in place of a mirror's name, indicates that the offsets come from a restore.
 const noMirror = ""
 
 // RestoredGroup is the offsets of one group in a backup, under the restored topic's name.
@@ -22,7 +22,8 @@ type RestoredGroup struct {
 	ID      string
 	Share   bool
 	Offsets map[group.TopicPartition]mirror.Position
-	// Finished counts the offsets above a share group's start offsets that it had finished.
+	// Finished counts the records above a share group's start offsets that it had already
+	// processed.
 	Finished int64
 }
 

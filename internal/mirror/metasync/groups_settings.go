@@ -18,11 +18,11 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// This file copies the settings of groups. A missing permission is named and holds up nothing.
+// This file copies the settings of groups. A missing permission is reported, but blocks nothing.
 //
-// Two sites that copy from each other would send an old value back and forth. There a group belongs
-// to the site whose topics it reads, and its settings are not copied if it reads those of both
-// sites or of neither.
+// Two sites that mirror each other would send an old value back and forth. In that setup, a group
+// belongs to the site whose topics it consumes, and its settings are not copied if it consumes
+// topics of both sites or of neither.
 
 // readGroupSettings returns the settings that the source shows, by group, and notes on the
 // permissions that keep it from showing others.
@@ -64,7 +64,7 @@ func groupsWithSettings(im *metadata.Image) (ids []string) {
 }
 
 // previewGroups reads the groups that a new mirror of the given topics would copy, with a note for
-// each setting of theirs that it could not.
+// each group setting that it could not copy.
 func (s *Service) previewGroups(ctx context.Context, source *kgo.Client, q sourcecluster.GroupQuery,
 ) (groups sourcecluster.Groups, report kctlmsg.MirrorMetadata) {
 	var shown []mirror.GroupSettings
@@ -91,7 +91,7 @@ func groupNotes(id string, texts []string) (notes []kctlmsg.MirrorNote) {
 // syncSettings brings the settings of the groups up to date with the source.
 func (r *groupsRound) syncSettings(ctx context.Context) error {
 	q := r.query
-	q.Topics = fetchedTopics(r.mirror) // a cut-over of some topics leaves the groups of the others in scope
+	q.Topics = fetchedTopics(r.mirror) // a cutover of some topics leaves the groups of the others in scope
 	read, missing, err := readGroupSettings(ctx, r.source, q, r.read, groupsWithSettings(r.o.Image()))
 	r.report.MissingPermissions = append(r.report.MissingPermissions, missing...)
 	if err != nil || len(read) == 0 {
@@ -127,7 +127,8 @@ func (r *groupsRound) syncSettings(ctx context.Context) error {
 	return nil
 }
 
-// withConfigured returns the sorted groups whose settings are copies once those of due are copied.
+// withConfigured returns the sorted list of groups that have copied settings after the settings in
+// due have been applied.
 func withConfigured(before []string, due []mirror.GroupSettings) []string {
 	configured := setOf(before)
 	for _, s := range due {

@@ -1,9 +1,10 @@
-// Package metasync copies what a mirror takes over besides records, its "extras": the committed
-// offsets of groups, ACLs and quotas.
+// Package metasync copies the metadata that a mirror needs in addition to records: the committed
+// offsets and the settings of groups, ACLs and quotas. Package mirror decides what is written.
 //
-// The controller reads them from the source. It proposes ACLs and quotas itself, and sends each
-// group's offsets to the broker that coordinates the group here. Package mirror decides what is
-// written. This package has no loop of its own: package control calls it for each round.
+// On the controller, one Syncer for each mirror reads this metadata from the source. It proposes
+// ACLs, quotas and group settings to the metadata log itself, and sends each group's offsets to the
+// local broker that coordinates the group, whose Service commits them. This package has no loop of
+// its own: package control calls it for each round.
 package metasync
 
 import (
@@ -57,7 +58,7 @@ type Options struct {
 	HasUser       func(name string) bool // whether a listener's settings define a user
 }
 
-// Service is one broker's share of the work: on the controller it makes a Copier for each mirror,
+// Service is one broker's part of the work: on the controller it creates a Syncer for each mirror,
 // and on every broker it commits the offsets of the groups that the broker coordinates.
 type Service struct{ o Options }
 
@@ -74,11 +75,11 @@ type Syncer struct {
 	name   string
 	memory groupMemory
 
-	// Each copy of offsets or ACLs holds its lock from reading the source until it has written to
+	// Each sync of offsets or ACLs holds its lock from reading the source until it has written to
 	// this cluster, so that older values never overwrite newer ones.
 	groupsLock, accessLock tasks.Semaphore
 	seen                   map[string]*sourcecluster.Group // the last read of each group, by id; guarded by groupsLock
-	finished               bool                            // groups is from a cut-over's last round; guarded by groupsLock
+	finished               bool                            // groups is from a cutover's last round; guarded by groupsLock
 	usersLock              sync.Mutex                      // held while ListUsers runs
 	needsRetry             atomic.Bool                     // see NeedsRetry
 
@@ -86,7 +87,7 @@ type Syncer struct {
 	groups, access, users atomic.Pointer[kctlmsg.MirrorMetadata]
 }
 
-// NewSyncer returns a new Copier for the named mirror, without any state from earlier copies.
+// NewSyncer returns a Syncer for the named mirror, without any state from earlier rounds.
 func (s *Service) NewSyncer(name string) *Syncer {
 	c := &Syncer{Service: s, name: name, groupsLock: make(tasks.Semaphore, 1), accessLock: make(tasks.Semaphore, 1)}
 	c.memory = groupMemory{copied: map[uuid.UUID][]string{}}
@@ -136,7 +137,7 @@ func mergeReports(groups, access kctlmsg.MirrorMetadata) kctlmsg.MirrorMetadata 
 	return access
 }
 
-// capNotes shortens a list to maxNotes notes, and one more that says how many were left out.
+// capNotes shortens a list to maxNotes notes, plus one that reports how many were omitted.
 func capNotes(notes []kctlmsg.MirrorNote) []kctlmsg.MirrorNote {
 	if len(notes) <= maxNotes {
 		return notes

@@ -79,7 +79,7 @@ func (r fixture) wantNotes(notes []kctlmsg.MirrorNote, texts ...string) {
 	}
 }
 
-// wantFinish checks what a cut-over of t has to wait for.
+// wantFinish checks what a cutover of t has to wait for.
 func (r fixture) wantFinish(texts ...string) {
 	r.t.Helper()
 	waiting, err := r.syncer.FinalSync(r.t.Context(), r.client, []string{"t"})

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/internal/mirror/sourcecluster"
 )
 
-// Observe fills in the groups and the permissions of o, for mirror.FindMissing. broker is one of the
-// source's. It writes nothing.
+// Observe fills in the groups and the permissions of o, for mirror.FindMissing. broker is one of
+// the source's brokers. It writes nothing.
 func (s *Service) Observe(ctx context.Context, source *kgo.Client, broker int32, o *mirror.Observed) {
 	m, im := o.Mirror, o.View.Image
 	settings, _ := mirror.ParseSettings(m.Settings) // the settings have been validated

@@ -1,7 +1,8 @@
-// Package mirrormetrics shows the status of mirrors as Prometheus metrics.
+// Package mirrormetrics exports the status of mirrors as Prometheus metrics.
 //
-// The values are those of `kctl mirror status`. Gathering them asks every broker, so only one
-// broker reports them. An unknown value has no series: a lag of 0 would be read as "caught up".
+// The values are those of `kctl mirror status`. Gathering them queries every broker, so only one
+// broker exports them. An unknown value has no series, because a lag of 0 would be read as "caught
+// up".
 package mirrormetrics
 
 import (

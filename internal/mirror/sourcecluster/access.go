@@ -48,7 +48,7 @@ func aclsNamed(ctx context.Context, source *kgo.Client, name *string) Rules {
 }
 
 // Authorization reads mirror.ObservedAccess.Settings from one of the source's brokers. It returns
-// none if the source refuses them.
+// no settings if the source denies the request.
 func Authorization(ctx context.Context, source *kgo.Client, broker int32) (map[string]string, error) {
 	resp, err := (&kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: strconv.Itoa(int(broker)),
@@ -67,7 +67,7 @@ func Authorization(ctx context.Context, source *kgo.Client, broker int32) (map[s
 }
 
 // TransactionalIDs returns the ids that the mirror's user may describe, sorted. It returns none if
-// the source lacks or refuses the request.
+// the source does not support the request or denies it.
 func TransactionalIDs(ctx context.Context, source *kgo.Client) (ids []string, failure error) {
 	if versions, err := ReadAPIVersions(ctx, source); !versions.Supports(kmsg.ListTransactions) {
 		return nil, err
@@ -113,9 +113,10 @@ func Quotas(ctx context.Context, source *kgo.Client) (_ Rules, skipped []string)
 	return factOf(quotas, resp.ErrorCode), skipped
 }
 
-// Users lists the source's SCRAM users. Kafka never answers a request with a null list of users if
-// it refuses that request, and the connection hangs. So the list is empty instead, which also means
-// all users, and is sent only after another request has shown Describe on the cluster.
+// Users lists the source's SCRAM users. If Kafka denies a request that has a null list of users, it
+// never responds, and the connection hangs. The request therefore has an empty list, which also
+// means all users, and is sent only after another request has confirmed the Describe permission on
+// the cluster.
 func Users(ctx context.Context, source *kgo.Client) mirror.Fact[[]string] {
 	err := aclsNamed(ctx, source, new(acl.ClusterName)).Err()
 	if err != nil && !errors.Is(err, kerr.SecurityDisabled) {
@@ -133,9 +134,9 @@ func Users(ctx context.Context, source *kgo.Client) mirror.Fact[[]string] {
 	return factOf(users, resp.ErrorCode)
 }
 
-// Origins asks the source what it has copied from this cluster. A source that cannot or may not
-// tell gives origins that are not Known, and no error. An error means that another attempt may give
-// an answer. Karst offers the request only to a client whose software name is kctl.
+// Origins asks the source what it has copied from this cluster. If the source does not support the
+// request or denies it, the result is not Known, and there is no error. An error means that another
+// attempt may succeed. Karst advertises the request only to a client whose software name is kctl.
 func Origins(ctx context.Context, source *kgo.Client, q kctlmsg.OriginsRequest) (mirror.Origins, error) {
 	if versions, err := ReadAPIVersions(ctx, source); !versions.Supports(kctlmsg.MirrorOriginsKey) {
 		return mirror.Origins{}, err

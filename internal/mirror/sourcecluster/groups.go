@@ -36,7 +36,8 @@ type Group struct {
 	kind   string // "classic", "consumer", "share" or "streams"
 	state  string // "" if the source did not report a state
 	listed bool   // false if it was only asked for by name
-	// absence has, by topic, what it means that an offset is not in Offsets. Confirm fills it.
+	// absence records, by topic, whether an offset that is not in Offsets is confirmed absent or
+	// unknown. ConfirmAbsent fills it.
 	absence map[string]mirror.Fact[mirror.Position]
 }
 
@@ -63,7 +64,8 @@ func (g *Group) IsEmpty() bool {
 	return strings.EqualFold(g.state, "Empty") || strings.EqualFold(g.state, "Dead")
 }
 
-// HasMembers reports whether the group was listed as having members. Kafka before 2.6 says neither.
+// HasMembers reports whether the group was listed as having members. Kafka before 2.6 lists no
+// state, so both HasMembers and IsEmpty are false.
 func (g *Group) HasMembers() bool { return g.state != "" && !g.IsEmpty() }
 
 // HasOffsetsIn reports whether the group has offsets in one of the topics.
@@ -76,7 +78,7 @@ func (g *Group) HasOffsetsIn(topics map[string]bool) bool {
 	return false
 }
 
-// GroupQuery says which groups to read at the source, and for which topics.
+// GroupQuery specifies which groups to read at the source, and for which topics.
 type GroupQuery struct {
 	Topics map[string]bool
 	// Known has the groups that earlier reads have found, or that have copied offsets here. They
@@ -89,7 +91,8 @@ type GroupQuery struct {
 	include, exclude string // the settings behind filter, or "" where they are not set
 }
 
-// NewGroupQuery returns the query of a mirror. settings are its values, parsed.
+// NewGroupQuery returns the query for a mirror. values are the mirror's settings, and settings is
+// their parsed form.
 func NewGroupQuery(values map[string]string, settings mirror.Settings, topics map[string]bool) GroupQuery {
 	return GroupQuery{
 		Topics: topics, Known: map[string]*Group{},
@@ -97,7 +100,8 @@ func NewGroupQuery(values map[string]string, settings mirror.Settings, topics ma
 	}
 }
 
-// ListsAllByName reports whether groups.include spells out the names of the groups that it selects.
+// ListsAllByName reports whether groups.include lists all the groups that it selects by their
+// literal names.
 func (q GroupQuery) ListsAllByName() bool {
 	return q.include != "" && !strings.ContainsAny(q.include, "*+{")
 }
@@ -123,11 +127,11 @@ func (r Groups) Group(id string) *Group {
 	return r.All[i]
 }
 
-// Observed returns the result of a query as mirror.FindMissing needs it.
+// Observed converts the result of a query to the form that mirror.FindMissing needs.
 //
-// Some services list only the groups that have members. A listed group without members disproves
-// that, and an unlisted one with offsets proves it. With neither, a source is trusted if it has
-// DescribeAcls, as every Apache Kafka does.
+// Some services list only the groups that have members. A listed group without members rules that
+// out, and an unlisted group with offsets confirms it. Without either kind of evidence, a source is
+// trusted if it supports DescribeAcls, as every Apache Kafka does.
 func (q GroupQuery) Observed(r Groups) mirror.ObservedGroups {
 	o, suspected := mirror.ObservedGroups{Err: r.Err, Hidden: r.Hidden}, !r.versions.Supports(kmsg.DescribeACLs)
 	for _, g := range r.All {
@@ -149,7 +153,7 @@ func (r Groups) IDsWithOffsets() []string {
 	return idsOf(slices.DeleteFunc(slices.Clone(r.All), func(g *Group) bool { return len(g.Offsets) == 0 }))
 }
 
-// supportsTypeOf reports whether the source has groups of the type of g.
+// supportsTypeOf reports whether the source supports groups of the type of g.
 func (r Groups) supportsTypeOf(g *Group) bool {
 	return !g.IsShare() || r.versions.Supports(kmsg.DescribeShareGroupOffsets)
 }
@@ -204,8 +208,8 @@ func (q GroupQuery) probes() (ids []string) {
 	return slices.DeleteFunc(ids, func(id string) bool { return !q.filter.Match(id) })
 }
 
-// ListGroups lists a cluster's groups by id, without their offsets. With an error, it returns those
-// of the brokers that have answered.
+// ListGroups lists a cluster's groups by id, without their offsets. If there is an error, it still
+// returns the groups of the brokers that have responded.
 func ListGroups(ctx context.Context, source *kgo.Client) (listed map[string]*Group, failure error) {
 	listed = map[string]*Group{}
 	for _, shard := range source.RequestSharded(ctx, kmsg.NewPtrListGroupsRequest()) {
@@ -220,8 +224,8 @@ func ListGroups(ctx context.Context, source *kgo.Client) (listed map[string]*Gro
 				}
 			}
 		}
-		// Early Kafka releases refuse the list to a user who may not describe the cluster. That is
-		// no error here, because HidesGroups reports the missing permission.
+		// Early Kafka releases deny ListGroups to a user who may not describe the cluster. That is
+		// not an error here, because HidesGroups reports the missing permission.
 		if err != nil && failure == nil && !errors.Is(err, kerr.ClusterAuthorizationFailed) {
 			failure = err
 		}
@@ -230,8 +234,8 @@ func ListGroups(ctx context.Context, source *kgo.Client) (listed map[string]*Gro
 }
 
 // HidesGroups reports whether the source may hide groups from the mirror's user. A broker silently
-// leaves out of its list the groups that the user may not describe, so this describes probeGroup to
-// see whether that is refused.
+// omits from its list the groups that the user may not describe, so HidesGroups describes
+// probeGroup to see whether that is denied.
 func HidesGroups(ctx context.Context, source *kgo.Client) (bool, error) {
 	return deniesAny(ctx, source, []string{probeGroup})
 }
@@ -259,7 +263,8 @@ func idsOf(groups []*Group) (ids []string) {
 }
 
 // WithAllCoordinators runs list, and returns a retriable error unless every group coordinator was
-// in place meanwhile. A list lacks the groups of a partition without a leader, and does not say so.
+// available and unchanged while it ran. A group list silently omits the groups of a
+// __consumer_offsets partition that has no leader.
 func WithAllCoordinators(ctx context.Context, c *kgo.Client, list func() error) error {
 	before, err := coordinatorEpochs(ctx, c)
 	if err != nil {
@@ -274,7 +279,7 @@ func WithAllCoordinators(ctx context.Context, c *kgo.Client, list func() error) 
 }
 
 // coordinatorEpochs returns the leader epochs of __consumer_offsets by partition, or none if the
-// login may not describe that topic.
+// user may not describe that topic.
 func coordinatorEpochs(ctx context.Context, c *kgo.Client) (epochs []int32, err error) {
 	m, err := metadataOf(metadata.OffsetsTopic).RequestWith(ctx, c)
 	if err != nil {

@@ -19,7 +19,7 @@ type Membership struct {
 	Topics []string
 }
 
-// Memberships are by group.
+// Memberships maps a group id to its Membership.
 type Memberships map[string]Membership
 
 // Members asks the source for the members of groups. Each type of group has its own
@@ -81,7 +81,7 @@ func describeShare(ctx context.Context, source *kgo.Client, groups []*Group, fou
 }
 
 func describeStreams(ctx context.Context, source *kgo.Client, groups []*Group, found Memberships) error {
-	for _, g := range groups { // franz-go does not send this request to the coordinator by itself
+	for _, g := range groups { // franz-go does not route this request to the coordinator automatically
 		req := &kmsg.StreamsGroupDescribeRequest{Groups: []string{g.ID}}
 		resp, err := req.RequestWith(ctx, source.Broker(int(g.Broker)))
 		if err != nil || len(resp.Groups) == 0 {

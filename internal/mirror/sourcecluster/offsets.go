@@ -19,12 +19,14 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// That the source's answer has no offset proves nothing. It also leaves out, without an error, the
-// offsets in a topic that the user may not describe, and those in a topic that was deleted by
-// mistake, for which this cluster's copy is the rescue. So ConfirmAbsent reads the group once more,
-// between two answers of its coordinator that show the topic with its known id.
+// An offset that is missing from the source's response may still exist. The source also silently
+// omits the offsets in a topic that the user may not describe, and those in a topic that was
+// deleted by mistake, which is exactly the case that the mirror must protect against. ConfirmAbsent
+// therefore reads the group once more, between two responses from its coordinator that both show
+// the topic with its known id.
 
-// Offset returns the group's position in a partition. It can be absent only after ConfirmAbsent.
+// Offset returns the group's position in a partition. The result can be absent only after
+// ConfirmAbsent.
 func (g *Group) Offset(tp group.TopicPartition) mirror.Fact[mirror.Position] {
 	switch o, ok := g.Offsets[tp]; {
 	case g.Err != nil:
@@ -35,13 +37,15 @@ func (g *Group) Offset(tp group.TopicPartition) mirror.Fact[mirror.Position] {
 	return g.absence[tp.Topic]
 }
 
-// CanConfirmAbsent reports whether an earlier read has gone well enough to call ConfirmAbsent for a group.
+// CanConfirmAbsent reports whether an earlier read was successful enough to call ConfirmAbsent for
+// a group.
 func (q GroupQuery) CanConfirmAbsent(read Groups, g *Group) bool {
 	return read.Err == nil && q.filter.Match(g.ID) && read.Group(g.ID).Err == nil && read.supportsTypeOf(g)
 }
 
-// ConfirmAbsent reads groups again, to find out which offsets they provably lack in some topics. topics
-// has the id that each had when it was copied, which is zero if the source has no ids.
+// ConfirmAbsent reads groups again, to determine which offsets in some topics definitely do not
+// exist. topics has the id that each topic had when it was mirrored, which is zero if the source
+// has no topic ids.
 func (q GroupQuery) ConfirmAbsent(ctx context.Context, source *kgo.Client, groups []*Group, topics map[string]uuid.UUID,
 ) error {
 	if len(groups) == 0 {
@@ -127,13 +131,14 @@ func (q GroupQuery) fetchOffsets(ctx context.Context, source *kgo.Client, groups
 	}
 }
 
-// fetchShareStarts reads the start offsets of share groups. It asks for one group at a time,
-// because kadm discards a whole response if one group in it is refused.
+// fetchShareStarts reads the start offsets of share groups. It requests one group at a time,
+// because kadm discards the whole response if one group in it has an error.
 //
-// A stored start offset trails what the group has acknowledged, also after a clean stop. The lag is
-// exact, so with a lag of 0 the group goes on at the end of the log. That end must be read before
-// the lag, or it could include records that were written in between. With another lag, what
-// lies between the start and that end and is no lag is finished.
+// A stored start offset trails what the group has acknowledged, even after a clean shutdown. The
+// lag is exact, so a group with a lag of 0 resumes at the end of the log. That end offset must be
+// read before the lag, or it could include records that were written in between. With any other
+// lag, the offsets between the start offset and that end that are not part of the lag have already
+// been processed.
 func (q GroupQuery) fetchShareStarts(ctx context.Context, source *kgo.Client, groups []*Group) {
 	admin := kadm.NewClient(source)
 	for _, g := range groups {
@@ -164,8 +169,9 @@ func (q GroupQuery) fetchShareStarts(ctx context.Context, source *kgo.Client, gr
 	}
 }
 
-// addFinished counts a partition that has some offsets above the group's start. Kafka before 4.2
-// gives a lag of -1. A count is more use than an unknown, so it wins.
+// addFinished adds a partition's already processed records to the topic's count. above is the
+// number of offsets above the group's start offset. Kafka before 4.2 reports a lag of -1. A partial
+// count is more useful than an unknown one, so it takes precedence.
 func (g *Group) addFinished(topic string, above, lag int64) {
 	sum := g.Finished[topic]
 	switch {

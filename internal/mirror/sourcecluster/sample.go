@@ -25,8 +25,8 @@ const (
 	maxSampledBatchBytes             = 64 << 20 // after decompression
 )
 
-// Sample reads a few records of each partition, from the given offset on, and calls each with them.
-// The error says why it has left out some partitions.
+// Sample reads a few records of each partition, starting at the given offset, and passes them to
+// the function each. The error explains why some partitions were omitted.
 func Sample(ctx context.Context, source *kgo.Client, from map[mirror.TopicPartition]int64,
 	each func(topic string, records []batch.Record),
 ) error {

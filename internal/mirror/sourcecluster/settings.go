@@ -15,18 +15,19 @@ import (
 	"github.com/karstlog/karst/internal/mirror"
 )
 
-// SettingValues are the settings that are in force for a topic, a group or a broker, by name.
+// SettingValues are the settings that are in effect for a topic, a group or a broker, by name.
 type SettingValues = map[string]mirror.SourceSetting
 
 const (
 	// TopicsPerRequest keeps requests short: Kafka can take tens of milliseconds for all settings
 	// of one topic.
 	TopicsPerRequest = 25
-	// groupsPerRequest bounds an answer, which has all defaults for each group.
+	// groupsPerRequest bounds the size of a response, which includes all defaults for each group.
 	groupsPerRequest = 500
 )
 
-// Settings reads the settings of resources with one request: those that only names, or else all.
+// Settings reads the settings of resources with one request. It reads the settings listed in only,
+// or all settings if only is empty.
 func Settings(ctx context.Context, source kmsg.Requestor, kind kmsg.ConfigResourceType, names []string,
 	only ...string,
 ) (map[string]mirror.Fact[SettingValues], error) {
@@ -69,11 +70,11 @@ func setterOf(c kmsg.DescribeConfigsResponseResourceConfig) string {
 	return ""
 }
 
-// GroupSettings are the settings that the source's groups themselves set.
+// GroupSettings are the settings that are explicitly set on the source's groups.
 type GroupSettings struct {
 	ByGroup map[string]mirror.Fact[map[string]string] // by group; nil if there are no such settings to copy
-	// UnusedHidden says that the user may not list the groups that have settings, so that those are
-	// missing which have not been used yet.
+	// UnusedHidden indicates that the user may not list the groups that have settings, so groups
+	// that have not been used yet are missing.
 	UnusedHidden bool
 }
 

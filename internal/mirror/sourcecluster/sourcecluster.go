@@ -1,14 +1,16 @@
-// Package sourcecluster reads the topics, settings, groups and rules of a mirror's source, for the brokers
-// and for `kctl mirror verify`. It decides nothing about the copy.
+// Package sourcecluster reads the topics, settings, groups, ACLs and quotas of a mirror's source,
+// for the brokers and for `kctl mirror verify`. It makes no decisions about mirroring.
 //
-// It is the one place that knows what an answer proves. A source silently leaves out of its lists
-// what the user may not describe, and refuses only a request that names the thing. So a
-// [mirror.Fact] is absent only on these grounds:
+// It is the only package that knows what can be concluded from the source's responses. A source
+// silently omits from its lists whatever the user may not describe, and returns an error only if
+// the item is requested by name. A [mirror.Fact] is therefore absent only in these cases:
 //
-//	a topic     the source was asked for it by name, and says that it has none
-//	a setting   the source has given the settings of its topic or group without it
-//	a rule      the source has listed all ACLs or quotas, which it does whole or not at all
-//	an offset   the group was read between two answers of its coordinator that show the topic
+//   - A topic was requested by name, and the source reports that it does not exist.
+//   - A setting is not among the settings that the source has returned for its topic or group.
+//   - An ACL or a quota is not in the source's list, which the source returns either completely or
+//     not at all.
+//   - An offset is missing from a group that was read between two responses from its coordinator
+//     that both show the topic.
 package sourcecluster
 
 import (
@@ -25,17 +27,17 @@ import (
 	"github.com/karstlog/karst/internal/mirror"
 )
 
-// APIVersions has the highest version of each request that a source has. Some sources close the
-// connection on one that they lack.
+// APIVersions has the highest version of each request that a source supports. Some sources close
+// the connection when they receive an unsupported request.
 type APIVersions map[kmsg.Key]int16
 
-// Supports reports whether the source has a request.
+// Supports reports whether the source supports a request.
 func (o APIVersions) Supports(key kmsg.Key) bool {
 	_, ok := o[key]
 	return ok
 }
 
-// ReadAPIVersions asks the source which requests it has.
+// ReadAPIVersions asks the source which requests it supports.
 func ReadAPIVersions(ctx context.Context, source *kgo.Client) (APIVersions, error) {
 	resp, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, source)
 	if err == nil {
@@ -51,7 +53,8 @@ func ReadAPIVersions(ctx context.Context, source *kgo.Client) (APIVersions, erro
 	return versions, nil
 }
 
-// requestIfSupported sends a request, or returns kerr.UnsupportedVersion if the source lacks it.
+// requestIfSupported sends a request, or returns kerr.UnsupportedVersion if the source does not
+// support it.
 func requestIfSupported[Response kmsg.Response](ctx context.Context, source *kgo.Client, req kmsg.Request,
 ) (resp Response, _ error) {
 	if versions, err := ReadAPIVersions(ctx, source); !versions.Supports(kmsg.Key(req.Key())) {

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/mirror"
 )
 
-// Listing is the topics that the user may describe. It proves nothing about any other topic.
+// Listing has the topics that the user may describe. A topic that is not listed may still exist.
 type Listing struct {
 	ClusterID string               // "" before Kafka 0.10.1
 	Broker    int32                // one of the source's brokers
@@ -25,7 +25,7 @@ func ListTopics(ctx context.Context, source *kgo.Client, withPermissions bool) (
 	return list(ctx, source, &kmsg.MetadataRequest{IncludeTopicAuthorizedOperations: withPermissions})
 }
 
-// ClusterID returns the id of the cluster that a client leads to.
+// ClusterID returns the id of the cluster to which a client is connected.
 func ClusterID(ctx context.Context, source *kgo.Client) (string, error) {
 	l, err := list(ctx, source, metadataOf())
 	return l.ClusterID, err
@@ -58,8 +58,8 @@ func metadataOf(names ...string) *kmsg.MetadataRequest {
 	return req
 }
 
-// Topics asks for topics by name. The source refuses a name that the user may not describe, whether
-// or not the topic exists.
+// Topics requests topics by name. The source returns an authorization error for a name that the
+// user may not describe, whether or not the topic exists.
 func Topics(ctx context.Context, source kmsg.Requestor, names []string,
 ) (map[string]mirror.Fact[mirror.SourceTopic], error) {
 	topics := map[string]mirror.Fact[mirror.SourceTopic]{}

@@ -1,4 +1,5 @@
-// Package accounts creates a broker's first users and removes expired delegation tokens.
+// Package accounts creates a broker's initial users, from its settings and from the first-users
+// file in its data directory. On the controller, it also removes expired delegation tokens.
 package accounts
 
 import (
@@ -27,14 +28,14 @@ const (
 	retryInterval = 100 * time.Millisecond
 )
 
-// Manager creates the first users and removes expired tokens on one broker. Call Start before
+// Manager creates the initial users and removes expired tokens on one broker. Call Start before
 // clients are served, and then Run.
 type Manager struct {
 	Config       *config.Broker
 	InMemory     bool // there is no data directory
 	Store        cluster.Security
 	IsController func() bool
-	Now          func() time.Time // the clock by which tokens are removed
+	Now          func() time.Time // the clock for token expiry
 	Logger       *slog.Logger
 	Failures     *taskhealth.Tracker
 	Audit        *audit.Logger
@@ -85,7 +86,8 @@ func (k *Manager) Run(ctx context.Context) error {
 	return nil
 }
 
-// load adds the missing users of the settings to the file, and reads it.
+// load adds the configured users that do not exist yet to the first-users file, and reads that
+// file.
 func (k *Manager) load() (err error) {
 	for _, given := range k.Config.FirstUsers {
 		if userExists(k.Store.State(), given.Name) || k.wasDeletedSinceRequest(firstusers.User{Name: given.Name}) {
@@ -183,8 +185,8 @@ func userExists(s *metadata.Security, user string) bool {
 	})
 }
 
-// createUserCommand is the command that creates a user. Its precondition settles a race between
-// brokers that start together.
+// createUserCommand returns the command that creates a user. Its precondition resolves the race
+// between brokers that start at the same time.
 func createUserCommand(u firstusers.User) (cmd metadata.AlterSecurity) {
 	for _, m := range scram.Mechanisms {
 		cmd.IfAbsent = append(cmd.IfAbsent, metadata.CredentialKey(u.Name, m))

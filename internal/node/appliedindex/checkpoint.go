@@ -1,9 +1,10 @@
-// Package appliedindex keeps a note of the last metadata entry that a broker has applied, in its data
-// directory and in each log directory. Raft does not store that, and only such a note proves later
-// that the metadata has gone back. Each directory has its own, because each may be a volume that is
-// restored to another moment.
+// Package appliedindex checkpoints the position of the last metadata log entry that a broker has
+// applied, in its data directory and in each log directory. Raft does not store that position, and
+// without it a broker could not detect later that the metadata was rolled back. Each directory has
+// its own checkpoint, because each may be a volume that is restored to a different point in time.
 //
-// A note may trail, or be lost: what it says stays true. So nothing waits for its writes.
+// A checkpoint may lag behind or be lost, because it is only a lower bound. So nothing waits for
+// its writes.
 package appliedindex
 
 import (
@@ -28,26 +29,27 @@ import (
 
 const (
 	fileName = "karst.applied"
-	// A note that has changed is written within writeInterval, and synced within syncInterval.
+	// A changed checkpoint is written within writeInterval, and synced within syncInterval.
 	writeInterval = 50 * time.Millisecond
 	syncInterval  = time.Second
 	// stopTimeout limits the wait for a disk that hangs.
 	stopTimeout = time.Second
 )
 
-// Checkpoint is the content of the file: these fields in big-endian order, and their CRC-32. It has a
-// fixed size and is overwritten in place, so it needs no room on a full disk.
+// Checkpoint is the content of the file: these fields in big-endian order, and their CRC-32. It has
+// a fixed size and is overwritten in place, so it needs no free space on a full disk.
 type Checkpoint struct {
 	Run uuid.UUID // the incarnation that wrote it
 	quorum.Position
-	// Ahead is the most by which a log's leader epoch exceeded that of its partition at the start.
+	// Ahead is the largest amount by which a log's leader epoch exceeded that of its partition at
+	// startup.
 	Ahead metadata.LeaderEpoch
-	// RollbackDetected says that the broker has stopped for that. The proof itself would fade, as the other
-	// brokers go on to use the same epochs.
+	// RollbackDetected records that the broker has stopped because of such an epoch. The evidence itself
+	// would disappear over time, as the other brokers reuse the same epochs.
 	RollbackDetected bool
 }
 
-// Read returns the note in a directory, or the zero Note if it has none that can be read.
+// Read returns the checkpoint in a directory, or the zero Checkpoint if there is no readable one.
 func Read(fsys vfs.FS, dir string) (n Checkpoint) {
 	b, _, _ := vfs.ReadFile(fsys, filepath.Join(dir, fileName))
 	if _, err := binary.Decode(b, binary.BigEndian, &n); err != nil || string(n.encode()) != string(b) {
@@ -61,8 +63,9 @@ func (n Checkpoint) encode() []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b))
 }
 
-// ReadNewest returns the newest note of the broker's last run, or the zero Note. If a release without
-// notes has run since, an earlier note no longer describes the logs.
+// ReadNewest returns the newest checkpoint of the broker's last run, or the zero Checkpoint. If a
+// release without these checkpoints has run since, an earlier checkpoint no longer describes the
+// logs.
 func ReadNewest(fsys vfs.FS, data string, logDirs []string) (newest Checkpoint) {
 	for _, dir := range append([]string{data}, logDirs...) {
 		if n := Read(fsys, dir); n.Compare(newest.Position) > 0 && IsLastRun(fsys, logDirs, n.Run) {
@@ -72,8 +75,8 @@ func ReadNewest(fsys vfs.FS, data string, logDirs []string) (newest Checkpoint) 
 	return newest
 }
 
-// IsLastRun reports whether one of the log directories has a run as its last registered one, or as
-// one that began later.
+// IsLastRun reports whether, according to one of the log directories, run is the last incarnation
+// that registered or one that started after it.
 func IsLastRun(fsys vfs.FS, logDirs []string, run uuid.UUID) bool {
 	return slices.ContainsFunc(logDirs, func(dir string) bool {
 		r, _ := dirstate.ReadStart(fsys, dir) // opening the directory reports an error
@@ -81,7 +84,7 @@ func IsLastRun(fsys vfs.FS, logDirs []string, run uuid.UUID) bool {
 	})
 }
 
-// Remove durably deletes the note in a directory.
+// Remove durably deletes the checkpoint in a directory.
 func Remove(fsys vfs.FS, dir string) error {
 	err := fsys.Remove(filepath.Join(dir, fileName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -90,7 +93,7 @@ func Remove(fsys vfs.FS, dir string) error {
 	return errors.Join(err, vfs.SyncDirIfPossible(fsys, dir))
 }
 
-// Store durably writes the note into a directory.
+// Store durably writes the checkpoint to a directory.
 func (n Checkpoint) Store(fsys vfs.FS, dir string) error {
 	if err := n.write(fsys, dir, os.O_CREATE, true); err != nil {
 		return err
@@ -109,7 +112,7 @@ func (n Checkpoint) write(fsys vfs.FS, dir string, flag int, sync bool) error {
 	return errors.Join(err, f.Close())
 }
 
-// Writer keeps the note in one directory up to date.
+// Writer keeps the checkpoint in one directory up to date.
 type Writer struct {
 	FS      vfs.FS
 	Dir     string
@@ -118,7 +121,7 @@ type Writer struct {
 	Logger  *slog.Logger
 }
 
-// Run works until ctx ends.
+// Run writes the checkpoint after each change, until ctx ends.
 func (k Writer) Run(ctx context.Context) error {
 	done := make(chan struct{})
 	go func() { // it ends with ctx, unless the disk hangs
@@ -134,7 +137,7 @@ func (k Writer) writeLoop(ctx context.Context) {
 	var stored, failing bool
 	write := func(sync bool) {
 		var err error
-		if stored { // a directory that has lost its file may be a bare mount point by now
+		if stored { // do not recreate the file: the volume may have been unmounted
 			err = k.Current().write(k.FS, k.Dir, 0, sync)
 		} else {
 			err = k.Current().Store(k.FS, k.Dir)

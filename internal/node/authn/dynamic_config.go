@@ -14,7 +14,7 @@ import (
 )
 
 // placeholder matches a reference to one of Kafka's config providers. If it stayed unresolved, its
-// text would serve as a password.
+// literal text would be used as a password.
 var placeholder = lazyregexp.New(`\$\{[\w.-]+:[^}]*\}`)
 
 // securitySettings selects the TLS and SASL settings from a broker's dynamic settings.
@@ -40,8 +40,8 @@ func EffectiveConfig(static, dynamic map[string]string) (*config.Broker, error) 
 	return b, err
 }
 
-// CheckChange returns an error if a change of the run-time settings could not be applied. Once stored, such a change
-// would stop the next start.
+// CheckChange returns an error if a change of the dynamic settings could not be applied. Once
+// stored, such a change would make the next startup fail.
 func (ls *Listeners) CheckChange(static, before, after map[string]string) error {
 	if after = securitySettings(after); len(ls.byName) == 0 || maps.Equal(securitySettings(before), after) {
 		return nil

@@ -129,7 +129,7 @@ func (b *broker) alter(listener string, sets ...string) {
 // peer is one connection.
 type peer struct {
 	net.Conn
-	lifetime int64 // of the last login, in milliseconds
+	lifetime int64 // of the last session, in milliseconds
 }
 
 func (b *broker) dialTCP(listener string) *peer {
@@ -139,7 +139,7 @@ func (b *broker) dialTCP(listener string) *peer {
 	return &peer{Conn: c}
 }
 
-// dial uses TLS if the listener's name asks for it.
+// dial uses TLS if the listener's name implies it.
 func (b *broker) dial(listener string, edits ...func(*tls.Config)) *peer {
 	p := b.dialTCP(listener)
 	if strings.HasSuffix(listener, "SSL") {

@@ -16,12 +16,12 @@ import (
 )
 
 // HTTPSPort holds the TLS settings of the HTTP ports. It exists before the other listeners, because
-// health checks must answer while the broker waits for its cluster. Until Open takes it over, it
+// health checks must be served while the broker waits for its cluster. Until Open takes it over, it
 // has only the static settings.
 type HTTPSPort struct{ l *listener }
 
-// OpenHTTPSPort loads the TLS settings of the HTTP ports. It returns nil if no HTTP port has TLS. Of the
-// options, it uses only Certs and Logger.
+// OpenHTTPSPort loads the TLS settings of the HTTP ports. It returns nil if no HTTP port has TLS.
+// Of the options, it uses only Certs and Logger.
 func OpenHTTPSPort(static *config.Broker, o Options) (*HTTPSPort, error) {
 	if static.Security[config.HTTPListener].TLS == nil {
 		return nil, nil
@@ -50,8 +50,9 @@ func (p *HTTPSPort) Listen(plain net.Listener) net.Listener {
 	})
 }
 
-// CheckToken verifies a bearer token as any listener with signed OAUTHBEARER tokens would. It asks
-// all of them before it waits for a key, so that one issuer's tokens never wait for another issuer.
+// CheckToken verifies a bearer token as any listener with signed OAUTHBEARER tokens would. It tries
+// all those listeners before it waits for a signing key, so that one issuer's tokens never wait for
+// another issuer.
 func (ls *Listeners) CheckToken(ctx context.Context, token string) (who sasl.Identity, err error) {
 	noWait, cancel := context.WithCancel(ctx)
 	cancel()
@@ -67,7 +68,7 @@ func (ls *Listeners) CheckToken(ctx context.Context, token string) (who sasl.Ide
 			if rejection == nil {
 				return claimed, nil
 			}
-			if err == nil || errors.Is(err, sasl.ErrUnknownKey) || claimed.Principal != "" { // it says more
+			if err == nil || errors.Is(err, sasl.ErrUnknownKey) || claimed.Principal != "" { // prefer the more specific error
 				who, err = claimed, rejection
 			}
 		}
@@ -75,9 +76,10 @@ func (ls *Listeners) CheckToken(ctx context.Context, token string) (who sasl.Ide
 	return who, cmp.Or(err, errors.New("no listener accepts signed OAUTHBEARER tokens"))
 }
 
-// CheckCertificate returns the principal of a connection that the HTTPSPort accepted with a certificate.
-// It verifies the certificate again for every request: a connection can outlive its validity, and
-// can be older than the trust store and the revocation lists.
+// CheckCertificate returns the principal of a connection that the HTTPSPort accepted with a client
+// certificate. It verifies the certificate again for every request, because a connection can stay
+// open after the certificate has expired, and can be older than the trust store and the revocation
+// lists.
 func (ls *Listeners) CheckCertificate(state *tls.ConnectionState) (string, error) {
 	l, leaf := ls.byName[config.HTTPListener], state.PeerCertificates[0]
 	s, o := l.current.Load(), x509.VerifyOptions{

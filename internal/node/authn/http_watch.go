@@ -11,13 +11,13 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// HTTP has no re-authentication, so a stream ends when its credential would no longer log in. The
-// checks of this file run for every request in progress, once a second. They notice a change of the
-// settings instead of repeating the login, which is slow and may wait.
+// HTTP has no re-authentication, so a stream ends when its credentials are no longer valid. The
+// checks in this file run once a second for every request in progress. They look for a change of
+// the settings instead of repeating the authentication, which is slow and may block.
 
 var errPasswordChanged = errors.New("the password was changed")
 
-// WatchPassword returns a check that fails once a user's password is no longer the present one.
+// WatchPassword returns a check that fails once a user's password has changed.
 func (ls *Listeners) WatchPassword(user string) protocol.RevocationCheck {
 	before := ls.passwordsOf(user)
 	return func() error {
@@ -28,8 +28,8 @@ func (ls *Listeners) WatchPassword(user string) protocol.RevocationCheck {
 	}
 }
 
-// passwordsOf returns what CheckPassword compares with: the passwords of JAAS lines by their
-// listeners, or else the stored key.
+// passwordsOf returns what CheckPassword compares with: the user's JAAS passwords by listener, or
+// else the stored SCRAM key.
 func (ls *Listeners) passwordsOf(user string) map[string]string {
 	all := map[string]string{}
 	for name, l := range ls.byName {

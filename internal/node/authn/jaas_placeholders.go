@@ -10,9 +10,9 @@ import (
 	"github.com/karstlog/karst/internal/security/sasl"
 )
 
-// JAASPlaceholders lists the ${name} references in the JAAS options that the listeners take from a file.
-// Java replaces them by system properties. Here they stay text, so they would serve as passwords.
-// A file that cannot be read is left to Open.
+// JAASPlaceholders lists the ${name} references in the JAAS options that the listeners take from a
+// file. Java replaces them with system properties. Karst does not, so their literal text would be
+// used as a password. An unreadable file is left for Open to report.
 func JAASPlaceholders(b *config.Broker, readFile func(string) ([]byte, error)) (found []config.Outdated) {
 	for _, listener := range slices.Sorted(maps.Keys(b.Security)) {
 		settings := b.Security[listener].SASL
@@ -58,7 +58,7 @@ func placeholderOptions(mechanisms []config.Mechanism, modules []sasl.Module) (f
 }
 
 // isServerOption reports whether a JAAS option concerns the server's side. It is false for
-// username, password and the other options with which Kafka's brokers log in to each other.
+// username, password and the other options with which Kafka's brokers authenticate to each other.
 func isServerOption(name string) bool {
 	return slices.ContainsFunc([]string{"user_", "ssl.truststore.", "unsecuredValidator"}, func(prefix string) bool {
 		return strings.HasPrefix(name, prefix)

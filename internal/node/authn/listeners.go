@@ -1,4 +1,9 @@
-// Package authn turns the ssl.* and sasl.* settings into the security of each listener, and keeps it up to date.
+// Package authn authenticates clients. It turns the ssl.* and sasl.* settings into the TLS
+// configuration and the SASL mechanisms of each listener, and applies dynamic changes of those
+// settings.
+//
+// Listeners holds that state. It also verifies passwords, bearer tokens, client certificates and
+// single sign-on for the HTTP ports, and ends the sessions of revoked principals.
 package authn
 
 import (
@@ -40,17 +45,17 @@ type Options struct {
 	Revocations func() Revocations // returns the newest metadata
 }
 
-// Listeners holds the security of all listeners that have TLS or SASL.
+// Listeners holds the security configuration of all listeners that have TLS or SASL.
 type Listeners struct {
 	o        Options
 	accounts *sasl.Accounts
 	attempts *prometheus.CounterVec
 	byName   map[string]*listener
-	sso      *singleSignOn // nil: off
+	sso      *singleSignOn // nil: disabled
 
 	hasFirstUsers bool // the settings create stored users, which PLAIN accepts too
 
-	// These serve the check of the names in tokens.
+	// These are used to check the principal names in OAuth tokens.
 	signOn           bool
 	superUsers       []string
 	warnOfSharedName sync.Once
@@ -78,7 +83,8 @@ type listenerSecurity struct {
 	bearer   *sasl.Bearer      // verifies signed tokens; nil: none are accepted
 }
 
-// ValidateConfig returns what is wrong with the settings, as *config.ConflictError. It reads no file.
+// ValidateConfig returns the errors in the TLS and SASL settings, each as a *config.ConflictError.
+// It reads no file.
 func ValidateConfig(b *config.Broker) (errs []error) {
 	for _, name := range slices.Sorted(maps.Keys(b.Security)) {
 		errs = append(errs, check(name, b.Security[name])...)
@@ -130,8 +136,9 @@ func kafkaClass(class string) string {
 	return class[strings.LastIndexByte(class, '.')+1:]
 }
 
-// Open loads the keys and users of all listeners. effective includes the settings that were changed at run time. If
-// they are unusable the start fails: falling back to static could bring back removed users and CAs.
+// Open loads the keys and users of all listeners. effective includes the dynamic settings. If those
+// are unusable, startup fails, because falling back to static could bring back removed users and
+// CAs.
 func Open(static, effective *config.Broker, o Options) (*Listeners, error) {
 	ls := &Listeners{
 		o: o, accounts: sasl.NewAccounts(o.Store, o.ClusterID, time.Now), byName: map[string]*listener{},
@@ -171,7 +178,7 @@ func (ls *Listeners) Close() error {
 	return nil
 }
 
-// Apply takes over settings that were changed at run time. Open connections are not affected.
+// Apply applies changed dynamic settings. Open connections are not affected.
 func (ls *Listeners) Apply(b *config.Broker) {
 	ls.applying.Lock()
 	defer ls.applying.Unlock()
@@ -215,7 +222,7 @@ func (ls *Listeners) Security(name string) func() *protocol.Security {
 	return func() *protocol.Security { return &l.current.Load().Security }
 }
 
-// WarnIfUnauthenticated logs a warning if other machines can use a listener without a login.
+// WarnIfUnauthenticated logs a warning if other machines can use a listener without authentication.
 func (ls *Listeners) WarnIfUnauthenticated(name string, bound net.Addr) {
 	if l := ls.byName[name]; l != nil {
 		if s := l.current.Load().settings; s.SASL != nil || s.TLS.ClientAuth == "required" {
@@ -260,18 +267,20 @@ func (ls *Listeners) reportAttempt(who protocol.Identity, clientID string, failu
 	ls.o.Audit.Log(event)
 }
 
-// FailureCount counts the failed logins since the start.
+// FailureCount is the number of failed authentications on one listener with one mechanism since
+// startup.
 type FailureCount struct {
 	Listener, Mechanism string
 	Total               int64
 }
 
-// CountHTTPFailure counts a failed login on the HTTP port.
+// CountHTTPFailure counts a failed authentication on the HTTP port.
 func (ls *Listeners) CountHTTPFailure(mechanism string) {
 	ls.attempts.WithLabelValues("http", mechanism, "failed").Inc()
 }
 
-// FailureCounts reads the metric of logins.
+// FailureCounts returns the failed authentications, which it reads from the metric
+// karst_logins_total.
 func (ls *Listeners) FailureCounts() (all []FailureCount) {
 	only := prometheus.NewRegistry()
 	only.MustRegister(ls.attempts)

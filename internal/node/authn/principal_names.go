@@ -11,13 +11,14 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// All kinds of login share one set of names, and at many providers people choose their own. So a
-// signed token cannot log in under a name that belongs to a password or a certificate, and its
-// login ends when the name gets a password. A prefix for the names of tokens would separate them
-// better, but existing ACLs would no longer match.
+// All authentication methods share one namespace of principals, and many identity providers let
+// users choose their own names. So a signed token is rejected if its name belongs to a user with a
+// password or a certificate, and its session ends when that name gets a password. A prefix for the
+// principals of tokens would separate them better, but existing ACLs would no longer match.
 //
-// A broker without single sign-on that takes names from the claim sub only warns. The issuer
-// assigns that claim, and this is how programs move from passwords to OAuth, here as in Kafka.
+// A broker without single sign-on that takes names from the sub claim only warns. The issuer
+// assigns that claim, and this is how applications migrate from passwords to OAuth, in Karst as in
+// Kafka.
 
 // distinguishedName matches the principal of a certificate that no rule has mapped.
 var distinguishedName = lazyregexp.New(`^User:(CN|OU|O|L|ST|C|DC|UID|STREET|[0-9]+(\.[0-9]+)+)=`)
@@ -46,7 +47,7 @@ func (ls *Listeners) nameCheck(o config.OAuth) func(principal string) error {
 	}
 }
 
-// ownerOf says to whom a principal belongs apart from tokens, or returns "".
+// ownerOf describes who else uses a principal, other than OAuth tokens, or returns "".
 //
 // Certificates are not stored, so only some of their names are known: those in the form of a
 // subject, and perhaps those of the super users. Where no rule maps certificates to plain names, a

@@ -9,10 +9,10 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// A login remembers its principal's last revocation, and ends when the metadata shows a different
-// one. So if a broker accepted a login while its metadata was behind, it ends the login when it
-// catches up, whatever the clocks say. Only a bearer token is judged by time, because its issuer
-// knows nothing of the cluster.
+// A session records its principal's last revocation, and ends when the metadata shows a different
+// one. So if a broker authenticated a client while its metadata was behind, it ends the session
+// when it catches up, regardless of clocks. Only a bearer token is checked by time, because its
+// issuer knows nothing of the cluster.
 
 // Revocations is one immutable version of the metadata. Times are Unix milliseconds.
 type Revocations interface {
@@ -28,7 +28,7 @@ type Credential struct {
 	Issued    time.Time // that token's iat claim; zero: it has none
 	TokenID   string    // the id of the delegation token, if one was used
 
-	Ended protocol.RevocationCheck // a further way in which the login can end; may be nil
+	Ended protocol.RevocationCheck // an additional check that can end the session; may be nil
 }
 
 var (
@@ -40,14 +40,14 @@ var (
 		"iat claim is missing or in the future; see kctl user revoke --undo")
 )
 
-// CheckRevocation refuses a credential that a revocation has made invalid. Otherwise it returns ended, which
-// reports when the login is revoked later.
+// CheckRevocation rejects a credential that a revocation has invalidated. Otherwise it returns
+// ended, a check that fails once the session is revoked later.
 func (ls *Listeners) CheckRevocation(p Credential) (ended protocol.RevocationCheck, err error) {
 	return checkRevocation(p, ls.o.Revocations(), ls.o.Revocations)
 }
 
-// checkRevocation implements Listeners.CheckRevocation. before must be the metadata from before the credential was
-// checked, or a revocation in between could be missed.
+// checkRevocation implements Listeners.CheckRevocation. before must be the metadata from before the
+// credential was verified, or a revocation in between could be missed.
 func checkRevocation(p Credential, before Revocations, current func() Revocations) (protocol.RevocationCheck, error) {
 	known, stored := before.RevokedAt(p.Principal), before.HasUser(p.Principal)
 	switch {
@@ -74,7 +74,7 @@ func checkRevocation(p Credential, before Revocations, current func() Revocation
 	return ended, ended()
 }
 
-// watchSessions makes all logins of a listener end when they are revoked.
+// watchSessions makes every session of a listener end when its principal is revoked.
 func (ls *Listeners) watchSessions(s *protocol.Security) {
 	s.ReportRevoked = func(who protocol.Identity, cause error) {
 		ls.o.Audit.Log(audit.Event{

@@ -55,7 +55,8 @@ func (b *broker) revoke(q kctlmsg.RevokeRequest, opts ...kgo.Opt) error {
 	return err
 }
 
-// A deletion or revocation ends every kind of login and its tokens; older bearer tokens stay out.
+// Deleting or revoking a user ends its sessions of every mechanism and its tokens. Older bearer
+// tokens stay rejected.
 func TestRevocationEndsSessionsOfEveryMechanism(t *testing.T) {
 	for name, end := range map[string]func(*broker) error{
 		"revoke": func(b *broker) error { return b.revoke(kctlmsg.RevokeRequest{Principal: "User:alice"}) },

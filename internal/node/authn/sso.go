@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/security/sso"
 )
 
-// singleSignOn logs browsers in at the issuer of one listener's OAUTHBEARER.
+// singleSignOn authenticates browsers with OpenID Connect, at the OAuth issuer of one listener.
 type singleSignOn struct {
 	*sso.Provider
 	clientID string
@@ -86,7 +86,7 @@ func (ls *Listeners) openSingleSignOn(static *config.Broker) error {
 
 var errNoSingleSignOn = errors.New("OAUTHBEARER was disabled by a dynamic configuration change")
 
-// StartSignOn returns the provider's login page.
+// StartSignOn returns the URL of the identity provider's login page.
 func (ls *Listeners) StartSignOn(ctx context.Context, a sso.Attempt) (string, error) {
 	if ls.sso == nil {
 		return "", errNoSingleSignOn
@@ -95,7 +95,7 @@ func (ls *Listeners) StartSignOn(ctx context.Context, a sso.Attempt) (string, er
 	return address, sasl.ExplainUntrusted(err)
 }
 
-// FinishSignOn returns who has logged in at the provider.
+// FinishSignOn returns the user who has authenticated at the identity provider.
 func (ls *Listeners) FinishSignOn(ctx context.Context, a sso.Attempt, code string) (sasl.Identity, error) {
 	if ls.sso == nil {
 		return sasl.Identity{}, errNoSingleSignOn

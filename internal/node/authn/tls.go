@@ -74,7 +74,8 @@ func tlsConfig(t *config.TLS) (c *tls.Config, skipped []string, err error) {
 			return nil, nil, errors.New("no usable cipher suite: none of the listed suites is both secure and " +
 				"supported for ssl.enabled.protocols; remove the setting")
 		}
-		// crypto/tls chooses among the suites of TLS 1.3 by itself, so the list can only be enforced afterwards.
+		// crypto/tls does not let the caller choose the TLS 1.3 suites, so the list can only be
+		// enforced after the handshake.
 		if slices.Contains(versions, tls.VersionTLS13) && !slices.Contains(c.CipherSuites, tls.TLS_AES_128_GCM_SHA256) {
 			return nil, nil, errors.New("with TLS 1.3, Karst always prefers TLS_AES_128_GCM_SHA256; add this suite " +
 				"to ssl.cipher.suites, or list only TLS 1.2 suites")
@@ -90,7 +91,7 @@ func tlsConfig(t *config.TLS) (c *tls.Config, skipped []string, err error) {
 	return c, skipped, nil
 }
 
-// CertConfig says where the certificates of a listener are.
+// CertConfig returns the locations and passwords of a listener's key store and trust store.
 func CertConfig(t *config.TLS) certs.Config {
 	return certs.Config{
 		KeyStore: t.KeyStore, KeyFile: t.KeyFile, KeyPEM: t.ChainPEM + t.KeyPEM,

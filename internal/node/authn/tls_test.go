@@ -33,7 +33,7 @@ func TestRecordsOfEverySizeRoundTripOverTLS(t *testing.T) {
 	b := start(t, users)
 	cl := b.client("SASL_SSL", kgo.DialTLSConfig(&tls.Config{RootCAs: ca.Pool()}), kgo.SASL(alice), kgo.AllowAutoTopicCreation())
 	var sent [][]byte
-	for size := 1; size < 1e6; size *= 3 { // the last exceeds the limit for frames before the login
+	for size := 1; size < 1e6; size *= 3 { // the last exceeds the frame limit before authentication
 		value := make([]byte, size)
 		rand.Read(value)
 		sent = append(sent, value)
@@ -101,7 +101,7 @@ func (c trickle) Write(b []byte) (int, error) {
 
 func TestSlowHandshakesDoNotDelayOtherClients(t *testing.T) {
 	b := start(t)
-	for range 20 * runtime.GOMAXPROCS(0) { // if each kept a slot until its timeout, patience would run out
+	for range 20 * runtime.GOMAXPROCS(0) { // if each held a slot until its timeout, the test would time out
 		certstest.Must(b.dialTCP("SSL").Write([]byte{0x16, 3, 1}))
 	}
 	p := &peer{Conn: tls.Client(trickle{b.dialTCP("SSL")}, &tls.Config{RootCAs: ca.Pool(), ServerName: "127.0.0.1"})}

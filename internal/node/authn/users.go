@@ -17,12 +17,13 @@ func (ls *Listeners) HasUser(name string) bool {
 	return false
 }
 
-// HasPassword reports whether a principal is a stored user, or one of the JAAS settings.
+// HasPassword reports whether a principal is a stored user or is defined in the JAAS settings.
 func (ls *Listeners) HasPassword(principal string) bool {
 	return ls.o.Revocations().HasUser(principal) || ls.HasUser(strings.TrimPrefix(principal, "User:"))
 }
 
-// AuthMethodsFor returns the kinds of login that can give a principal on this broker. It is never nil.
+// AuthMethodsFor returns the authentication methods that can yield a principal on this broker. The
+// result is never nil.
 func (ls *Listeners) AuthMethodsFor(principal string) []string {
 	certificate, token := false, ls.signOn
 	for _, l := range ls.byName {

@@ -1,7 +1,8 @@
-// Package balancer connects the planner to a running broker. It measures the cluster, serves kctl's
-// requests about moves, and carries out the decisions of karst.balance=auto on the controller.
+// Package balancer connects the replica placement planner to a running broker. It measures the
+// cluster, serves kctl's reassignment and decommission requests, and carries out the decisions of
+// karst.balance=auto on the controller.
 //
-// The controller's tick calls the balancer, so it has no goroutine while it is switched off.
+// The controller's periodic tick calls the balancer, so it needs no goroutine while it is disabled.
 package balancer
 
 import (
@@ -40,8 +41,8 @@ type Options struct {
 	Failures       *taskhealth.Tracker
 }
 
-// Balancer plans and starts moves of replicas. It has no goroutine: the controller calls Step while
-// karst.balance is auto. Moves that are running when it is switched off still finish.
+// Balancer plans and starts partition reassignments. It has no goroutine: the controller calls Step
+// while karst.balance is auto. Reassignments that are running when it is disabled still finish.
 type Balancer struct {
 	o      Options
 	auto   autobalance.Balancer
@@ -120,7 +121,7 @@ func measureCluster(ctx context.Context, read func(context.Context) (*clustervie
 			problem = fmt.Sprintf("broker %d is not reporting its disk usage", broker.ID)
 		default:
 			m.Disks[metadata.BrokerID(broker.ID)] = diskOf(broker.Node.Dirs)
-			// A full disk is no reason to stop balancing, since moves relieve it.
+			// A full disk is no reason to stop balancing, since reassignments free up space on it.
 			if slices.ContainsFunc(broker.Node.DirProblems, func(d kctlmsg.DirProblem) bool { return d.Kind != kctlmsg.DirFull }) {
 				problem = fmt.Sprintf("a log directory of broker %d is offline or stalled", broker.ID)
 			}

@@ -12,7 +12,7 @@ import (
 )
 
 // decommission handles a DecommissionRequest. It also accepts a broker that was removed by force,
-// as long as partitions still name it.
+// as long as partitions still list it as a replica.
 func (b *Balancer) decommission(ctx context.Context, q kctlmsg.DecommissionRequest) (a kctlmsg.DecommissionProgress) {
 	id := metadata.BrokerID(q.Broker)
 	v := b.o.Cluster.View()
@@ -59,8 +59,8 @@ func acceptedStranded(q kctlmsg.DecommissionRequest) []controller.StrandedReplic
 	return agreed
 }
 
-// describeStranded reports, for each stranded replica, which records of its partition would remain
-// without it.
+// describeStranded reports, for each replica that cannot be reassigned, which records of its
+// partition would remain without it.
 func (b *Balancer) describeStranded(ctx context.Context, v controller.View, id metadata.BrokerID,
 ) (all []kctlmsg.StrandedReplica) {
 	stranded := v.StrandedReplicas(id)

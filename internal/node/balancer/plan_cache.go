@@ -11,20 +11,20 @@ import (
 )
 
 const (
-	// minCachedPartitions is the number of partitions from which planning takes a noticeable time. A smaller
-	// cluster gets a new plan for every request.
+	// minCachedPartitions is the number of partitions from which planning takes a noticeable time.
+	// A smaller cluster gets a new plan for every request.
 	minCachedPartitions = 10_000
-	// maxPlanAge bounds the effect of the changes that planInputs ignores: those of the traffic, and
-	// those of partition sizes that leave the brokers' totals the same.
+	// maxPlanAge bounds the effect of the changes that planInputs ignores: changes in traffic, and
+	// changes in partition sizes that leave the brokers' totals the same.
 	maxPlanAge = 10 * time.Minute
 	// A size has changed materially if it differs by more than one part in tolerance. The finding
 	// "unbalanced" begins at one part in eight.
 	tolerance = 50
 )
 
-// planCache provides the rebalance plan that every health check asks for. Planning takes seconds in a
-// large cluster, so the last plan is reused until its inputs change materially. No replica is moved
-// based on this plan: kctl and automatic balancing make their own.
+// planCache provides the rebalance plan that every health check asks for. Planning takes seconds in
+// a large cluster, so the last plan is reused until its inputs change materially. No replica is
+// reassigned based on this plan: kctl and automatic balancing make their own.
 type planCache struct {
 	mu      sync.Mutex // held while planning, so that concurrent requests share one plan
 	summary *placement.Summary

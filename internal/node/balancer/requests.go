@@ -74,7 +74,8 @@ func (b *Balancer) describe(ctx context.Context) (a kctlmsg.BalanceStatus) {
 	return a
 }
 
-// isStable reports whether there are several brokers, all alive, and no replica moves.
+// isStable reports whether the cluster has several brokers, none of which is fenced or draining,
+// and no reassignment is running.
 func isStable(im *metadata.Image) bool {
 	for _, b := range im.Brokers() {
 		if b.Fenced || b.Draining {

@@ -53,7 +53,7 @@ func (a *admittedAddresses) put(id metadata.BrokerID, addr string) {
 	a.mu.byID[id] = addr
 }
 
-// serveBootstrap handles another broker's request that this broker agree to form a new cluster with it.
+// serveBootstrap handles another broker's request to form a new cluster together with this one.
 func (m *Member) serveBootstrap(c *protocol.Call, q *wire.PbForm) {
 	p := bootstrap.Promise{ClusterID: toID(q.ClusterId), Initiator: toID(q.From)}
 	for _, m := range q.Members {
@@ -70,7 +70,7 @@ func (m *Member) serveBootstrap(c *protocol.Call, q *wire.PbForm) {
 	wire.FormCluster.Reply(c, a)
 }
 
-// serveJoin responds at once if it can, and queues requests that need the metadata log.
+// serveJoin responds immediately if it can, and queues requests that need the metadata log.
 func (m *Member) serveJoin(c *protocol.Call, q *wire.PbJoin) {
 	if q.Probe || m.cluster.Load() == nil {
 		wire.JoinCluster.Reply(c, m.publicJoinResponse())
@@ -111,8 +111,8 @@ func (m *Member) runJoinQueue(ctx context.Context) error {
 	}
 }
 
-// decideJoin fills in the answer to a join request: the leader's address, a reason to wait or to
-// give up, or the broker's id.
+// decideJoin fills in the response to a join request: the leader's address, a reason to retry, a
+// rejection, or the broker's id.
 func (m *Member) decideJoin(ctx context.Context, q *wire.PbJoin, a *wire.PbJoined) {
 	leader, known := m.quorum.Load().Leader()
 	switch {
@@ -167,17 +167,18 @@ func (m *Member) admitBroker(ctx context.Context, q *wire.PbJoin) (metadata.Brok
 }
 
 // isAbandoned reports whether a broker is fenced, and only the process at addr claims its id. The
-// id may still be allotted to a directory that never registered, which must not lock others out.
+// id may still be allotted to a directory that never registered, which must not block other
+// directories from using it.
 func (m *Member) isAbandoned(id metadata.BrokerID, addr string) bool {
 	b, known := m.quorum.Load().Image().Broker(id)
 	rival := func(g gossip.Member) bool { return g.Broker == int32(id) && g.ClusterAddr != addr }
 	return known && b.Fenced && !slices.ContainsFunc(m.gossip.Members(), rival)
 }
 
-// rejectTakenAddress stops an empty broker without an id at the address of a registered one. That
-// is most likely the same machine with a new disk. Under a new id it would look like a replacement,
-// while the old id's replicas and vote stay missing. Only the operator knows whether the old disk
-// will return, so the old id is not handed out either.
+// rejectTakenAddress rejects an empty broker without an id that has the address of a registered
+// one. That is most likely the same machine with a new disk. Under a new id it would look like a
+// replacement, while the old id's replicas and vote stay missing. Only the operator knows whether
+// the old disk will return, so the old id is not assigned automatically either.
 func rejectTakenAddress(im *metadata.Image, addr string) error {
 	for _, b := range im.Brokers() {
 		if b.ClusterAddr == addr {
@@ -189,8 +190,8 @@ func rejectTakenAddress(im *metadata.Image, addr string) error {
 	return nil
 }
 
-// checkIDReuse handles a new data directory that asks for the id of an unfenced broker. It refuses if
-// that broker responds, and otherwise returns a retriable error.
+// checkIDReuse handles a new data directory that asks for the id of an unfenced broker. It rejects
+// the request if that broker responds, and otherwise returns a retriable error.
 func (m *Member) checkIDReuse(ctx context.Context, b *metadata.Broker, from string) error {
 	conn, peer, err := m.transport.DialAddr(ctx, b.ClusterAddr, transport.KafkaStream)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 )
 
 // listenCluster binds the cluster port. Kafka's settings have no option for this port. A broker
-// that is configured with them therefore takes the port of its last start, else the preferred port,
+// that is configured with them therefore takes the port of its last run, else the preferred port,
 // else any free port. The data directory stores the choice, and gossip announces it.
 func (m *Member) listenCluster() (net.Listener, error) {
 	c := m.o.Config
@@ -98,7 +98,7 @@ func (m *Member) hello() transport.Identity {
 	return h
 }
 
-// checkPeer refuses peers that the link's own checks would let through: another process with this
+// checkPeer rejects peers that the transport's own checks would accept: another process with this
 // broker's id, and members of an older generation of the cluster.
 func (m *Member) checkPeer(peer transport.Identity) error {
 	self := m.hello()

@@ -10,9 +10,9 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// A broker looks for the members that gossip lacks, at the addresses in its metadata log and at
-// those of --join. It is enough that one of two brokers knows where the other is: once they gossip,
-// addrOf has the present address of each, and of all whom either has met.
+// A broker looks for the members that are missing from gossip, at the addresses in its metadata log
+// and at those of --join. It is enough that one of two brokers knows where the other is: once they
+// gossip, addrOf has the current address of each, and of every broker that either has met.
 
 // searchBackoff is short at first, because brokers often start together.
 var searchBackoff = timeutil.Backoff{First: 100 * time.Millisecond, Max: time.Second}
@@ -38,8 +38,8 @@ func (m *Member) searchMissing(ctx context.Context) error {
 	}
 }
 
-// dialGossip asks a cluster port for its gossip address, and dials that. The link and gossip each keep
-// the reason for a failure.
+// dialGossip asks a cluster port for its gossip address, and dials that. The transport and gossip
+// each record the reason for a failure.
 func (m *Member) dialGossip(ctx context.Context, clusterAddr string) {
 	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
 	defer cancel()
@@ -63,7 +63,8 @@ func (m *Member) missingAddrs() (missing []string) {
 	return missing
 }
 
-// seedsIfMissing returns the addresses of --join while gossip lists nobody, or lacks a broker.
+// seedsIfMissing returns the addresses of --join while gossip lists no member or is missing a
+// broker.
 func (m *Member) seedsIfMissing(known []gossip.Member) []string {
 	if len(known) == 0 || len(m.missingAddrs()) > 0 {
 		return m.seeds

@@ -18,8 +18,9 @@ const (
 	probeTimeout     = time.Second
 )
 
-// rejectDuplicate fails the start if a running broker has the same data directory id. Two servers with one id would vote twice and
-// receive each other's messages. The check continues in the background during the start.
+// rejectDuplicate fails startup if a running broker has the same data directory id. Two servers
+// with one id would vote twice and receive each other's messages. The check continues in the
+// background during startup.
 func (m *Member) rejectDuplicate(ctx context.Context) error {
 	if !m.bootstrapper.Membership().HasSeenLog {
 		return nil // the data directory is new
@@ -38,8 +39,8 @@ func (m *Member) rejectDuplicate(ctx context.Context) error {
 	return nil
 }
 
-// watchDuplicates looks for a running copy of this broker until this broker is registered. After
-// that, it is the copy that must stop.
+// watchDuplicates looks for a running duplicate of this broker until this broker is registered.
+// After that, it is the duplicate that must stop.
 func (m *Member) watchDuplicates(ctx context.Context) error {
 	for timeutil.Sleep(ctx.Done(), duplicatePoll) {
 		if c := m.cluster.Load(); c != nil && !c.Incarnation().IsZero() {

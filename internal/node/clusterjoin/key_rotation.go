@@ -18,14 +18,14 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// The cluster's certificate authority and the gossip key are rotated in three steps, so that any
-// two brokers always have one in common: trust the new one, use it, and drop the old one. Each step
-// is a change of files. A broker watches its files and reports which keys are in force, so that
-// `kctl cluster rotate` takes a step only when all brokers have taken the one before.
+// The cluster's certificate authority (CA) and the gossip key are rotated in three steps, so that
+// any two brokers always have one in common: trust the new one, use it, and drop the old one. Each
+// step is a change of files. A broker watches its files and reports which keys are in effect, so
+// that `kctl cluster rotate` takes a step only when all brokers have taken the previous one.
 
 const keysInterval = time.Second
 
-// keys holds the certificates and gossip keys that are in force between brokers.
+// keys holds the certificates and gossip keys that are in effect between brokers.
 type keys struct {
 	source *certs.Source // of the cluster port; nil: plain text
 
@@ -83,7 +83,7 @@ func (m *Member) reloadGossipKeys() error {
 	return nil
 }
 
-// Keys describes the authorities and gossip keys in force.
+// Keys describes the CAs and gossip keys that are in effect.
 func (m *Member) Keys() *kctlmsg.ClusterKeys {
 	m.keys.mu.Lock()
 	defer m.keys.mu.Unlock()

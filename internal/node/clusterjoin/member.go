@@ -1,5 +1,9 @@
-// Package clusterjoin connects a broker to the others: it opens the cluster port and gossip, finds or forms the cluster, and
-// admits new brokers. A broker that runs alone has no Member.
+// Package clusterjoin connects a broker to the other brokers: it opens the cluster port and gossip,
+// finds or forms the cluster, and admits new brokers. A standalone broker has no Member.
+//
+// It also detects a duplicate of this broker and this broker's removal from the cluster, lets a
+// broker with a stale metadata log rejoin as a new Raft server, and reloads rotated certificates
+// and gossip keys.
 package clusterjoin
 
 import (
@@ -34,7 +38,7 @@ type Options struct {
 	Config      *config.Broker
 	FS          vfs.FS
 	Net         vnet.Net  // nil: the real network
-	Incarnation uuid.UUID // this start of the process
+	Incarnation uuid.UUID // identifies this run of the process
 	Certs       *certs.Watcher
 	Preauth     *preauth.Limiter
 	Logger      *slog.Logger
@@ -42,12 +46,13 @@ type Options struct {
 	Registry    prometheus.Registerer
 	// Start runs a component until the node stops.
 	Start func(name string, run func(context.Context) error)
-	// OnWaiting reports what the start is waiting for.
+	// OnWaiting reports what startup is waiting for.
 	OnWaiting func(reason string)
 }
 
-// Member is a broker's connection to its cluster. A start calls Open, Find, Announce, JoinQuorum, ConfirmIdentity and Serve in that
-// order. A broker that ran alone until now knows its cluster, and skips Find and Announce.
+// Member is a broker's connection to its cluster. Startup calls Open, FindCluster, Announce,
+// JoinQuorum, ConfirmIdentity and Serve in that order. A broker that was standalone until now knows
+// its cluster, and skips FindCluster and Announce.
 type Member struct {
 	o            Options
 	listener     net.Listener // of the cluster port
@@ -59,7 +64,7 @@ type Member struct {
 	self         atomic.Pointer[transport.Identity]
 	quorum       atomic.Pointer[quorum.Quorum]   // nil before JoinQuorum
 	cluster      atomic.Pointer[cluster.Cluster] // nil before Serve
-	cause        atomic.Pointer[string]          // why Barrier waits, if more is known than that no leader calls
+	cause        atomic.Pointer[string]          // why no leader contacts this broker, if known
 	seeds        []string                        // --join without this process
 	found        bootstrap.Outcome
 	keys         keys
@@ -91,7 +96,7 @@ func Open(ctx context.Context, o Options) (*Member, error) {
 // Addr is the advertised address of the cluster port.
 func (m *Member) Addr() string { return m.addr }
 
-// Transport carries calls to other brokers.
+// Transport returns the transport for calls to other brokers.
 func (m *Member) Transport() *transport.Transport { return m.transport }
 
 // Gossip tracks which processes are alive.
@@ -106,7 +111,8 @@ func (m *Member) FindCluster(ctx context.Context) (_ uuid.UUID, _ metadata.Broke
 	return m.found.ClusterID, m.found.Node, err
 }
 
-// Announce publishes the ids that Find returned, unless a running broker has a copy of this data directory.
+// Announce publishes the ids that FindCluster returned, unless a running broker has a copy of this
+// data directory.
 func (m *Member) Announce(ctx context.Context) error {
 	if err := m.rejectDuplicate(ctx); err != nil {
 		return err
@@ -127,7 +133,7 @@ func (m *Member) ConfigureQuorum(o *quorum.Options) {
 }
 
 // JoinQuorum waits, on a new broker, until the leader replicates the metadata log to it. On any
-// other broker it returns at once.
+// other broker it returns immediately.
 func (m *Member) JoinQuorum(ctx context.Context, q *quorum.Quorum) error {
 	m.quorum.Store(q)
 	m.transport.OnProcessExit(func(id metadata.BrokerID, _ uuid.UUID) { q.ReportDead(id) })
@@ -148,7 +154,7 @@ func (m *Member) ConfirmIdentity(clusterID uuid.UUID, id metadata.BrokerID) erro
 	return m.publishIdentity(clusterID, id)
 }
 
-// Serve passes gossip on to c and begins to admit new brokers.
+// Serve forwards gossip events to c and begins to admit new brokers.
 func (m *Member) Serve(c *cluster.Cluster) error {
 	m.cluster.Store(c)
 	for _, g := range m.gossip.Members() {

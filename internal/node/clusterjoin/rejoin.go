@@ -17,19 +17,20 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// A broker whose copy of the metadata log no longer counts keeps its id and its partitions, and
-// rejoins as a new Raft server, which is a nonvoter at first. It does so in three steps, and the
-// next start takes up what a crash has left:
+// A broker whose metadata log is stale keeps its id and its partitions, and rejoins as a new Raft
+// server, which is a nonvoter at first. It does so in three steps, and after a crash the next
+// startup resumes them:
 //
-//  1. Replace has the leader exchange the servers. The old one runs until then, so that several
-//     brokers that rejoin at once cannot destroy the majority. From then on the log is ErrServerReplaced.
-//  2. The node sets the log aside. From then on it is ErrLogMissing.
-//  3. Renew stores the new identity. From then on the broker joins like any other.
+//  1. ReplaceRaftServer asks the leader to exchange the servers. The old one runs until then, so
+//     that several brokers that rejoin concurrently cannot destroy the majority. A restart after
+//     this step gets ErrServerReplaced.
+//  2. The node quarantines the log. A restart after this step gets ErrLogMissing.
+//  3. SetDirectoryID stores the new identity. After this step, the broker joins like any other.
 
-// StaleLogError says why a broker's copy of the metadata log no longer counts.
+// StaleLogError is the reason why a broker's local metadata log can no longer be used.
 type StaleLogError string
 
-// A server with a ErrLogMissing or ErrLogOutdated log has forgotten votes and entries that others rely on.
+// A server whose log is missing or outdated has lost votes and entries that other servers rely on.
 const (
 	ErrLogMissing     StaleLogError = "its metadata log is missing"
 	ErrServerReplaced StaleLogError = "it last ran with a different data directory"
@@ -38,17 +39,19 @@ const (
 
 func (s StaleLogError) Error() string { return string(s) }
 
-// ErrVoterNeeded means that the quorum would have no majority without this broker's ErrLogOutdated server.
+// ErrVoterNeeded means that this broker's log is outdated, but the quorum would have no majority
+// without its server.
 var ErrVoterNeeded = errors.New("too few of the other voters are running")
 
-// A broker that rejoins asks every rejoinInterval. It gives the others rejoinTimeout to start.
+// A rejoining broker retries every rejoinInterval. It waits up to rejoinTimeout for the other
+// brokers to start.
 const (
 	rejoinInterval = 200 * time.Millisecond
 	rejoinTimeout  = 15 * time.Second
 )
 
-// hadOutdatedLog reports whether the cluster knows more of this server's past than its disk did. The
-// server has caught up.
+// hadOutdatedLog reports whether this server started from an outdated log: the cluster knows of
+// later activity of the server than its disk did. Call it once the server has caught up.
 func (m *Member) hadOutdatedLog(ctx context.Context, q *quorum.Quorum) bool {
 	me, registered := q.Image().Broker(m.Record().Node)
 	if !registered || me.RaftServer != q.ServerID() {
@@ -60,7 +63,8 @@ func (m *Member) hadOutdatedLog(ctx context.Context, q *quorum.Quorum) bool {
 		!appliedindex.IsLastRun(m.o.FS, m.o.Config.LogDirs, me.Incarnation) {
 		return true
 	}
-	// Of a copy from the last run only a leader knows, to which that run has reported its progress.
+	// Only a leader to which the last run reported its progress can detect a copy that was taken
+	// during that run.
 	id, _ := q.Leader()
 	leader, known := q.Image().Broker(id)
 	if g, heard := m.gossip.Find(int32(id)); !known || id == me.ID || heard && g.Incarnation != leader.Incarnation {
@@ -70,7 +74,7 @@ func (m *Member) hadOutdatedLog(ctx context.Context, q *quorum.Quorum) bool {
 	return uint64(applied) > q.StateAtOpen().LastIndex
 }
 
-// RunQuorum runs q. The removal that ReplaceRaftServer asks for is no error.
+// RunQuorum runs q. The removal that ReplaceRaftServer requests is not an error.
 func (m *Member) RunQuorum(ctx context.Context, q *quorum.Quorum) error {
 	err := q.Run(ctx)
 	if m.replacing.Load() && errors.As(err, new(*quorum.RemovedError)) {
@@ -79,9 +83,9 @@ func (m *Member) RunQuorum(ctx context.Context, q *quorum.Quorum) error {
 	return err
 }
 
-// ReplaceRaftServer has the leader exchange this broker's Raft server for that of a new directory id. It
-// changes nothing on the disk. Errors: ErrVoterNeeded, *quorum.RemovedError if the broker is no member
-// any more, and others that end the start.
+// ReplaceRaftServer asks the leader to replace this broker's Raft server with one for a new
+// directory id. It changes nothing on disk. It returns ErrVoterNeeded, a *quorum.RemovedError if
+// the broker is no longer a member, or another error that fails startup.
 func (m *Member) ReplaceRaftServer(ctx context.Context, why StaleLogError, directory uuid.UUID) error {
 	r, began := m.Record(), time.Now()
 	request := bootstrap.JoinRequest{Directory: directory, Node: r.Node, Addr: m.addr, Admit: true}
@@ -100,7 +104,7 @@ func (m *Member) ReplaceRaftServer(ctx context.Context, why StaleLogError, direc
 			if late && len(m.seeds)+len(m.gossip.Members()) == 0 {
 				return errors.New("no other broker is known; restore raft/, or specify the other brokers with --join")
 			}
-		case servers.of(r.Node) == nil && !m.replacing.Load(): // a request may have been half done
+		case servers.of(r.Node) == nil && !m.replacing.Load(): // an earlier request may have completed only in part
 			return &quorum.RemovedError{Server: quorum.ServerID(r.Node, r.Directory)}
 		default:
 			m.replacing.Store(true)
@@ -115,9 +119,11 @@ func (m *Member) ReplaceRaftServer(ctx context.Context, why StaleLogError, direc
 	return ctx.Err()
 }
 
-// askLeader sends a join request. It returns a reason to ask again, a refusal, or neither.
+// askLeader sends a join request. It returns a reason to retry, an error if the request is
+// rejected, or neither on success.
 func (m *Member) askLeader(ctx context.Context, leader metadata.BrokerID, q bootstrap.JoinRequest) (string, error) {
-	// The leader may take this process for a restart of the other one, and so that one for dead.
+	// If another process runs with this broker id, the leader may mistake this one for its restart,
+	// and consider the other one dead.
 	if m.findRunning(ctx, func(g gossip.Member) bool { return g.Broker == int32(q.Node) }) != "" {
 		return "", errAlive(q.Node)
 	}
@@ -138,8 +144,8 @@ func errAlive(id metadata.BrokerID) error {
 	return fmt.Errorf("another process is running as broker %d; stop that process, then restart this one", id)
 }
 
-// hasMajorityWithoutSelf reports whether a majority of the other voters run, which the removal of this broker's
-// server needs.
+// hasMajorityWithoutSelf reports whether a majority of the other voters are running, which is
+// required to remove this broker's server.
 func (m *Member) hasMajorityWithoutSelf(servers raftServers) bool {
 	voters, running := 0, 0
 	for _, s := range servers {
@@ -153,8 +159,9 @@ func (m *Member) hasMajorityWithoutSelf(servers raftServers) bool {
 	return running > voters/2
 }
 
-// SetDirectoryID gives this broker the identity that ReplaceRaftServer has asked for. The old Raft server has stopped,
-// and its files are set aside. The start goes on with ConfigureQuorum.
+// SetDirectoryID gives this broker the identity that ReplaceRaftServer has requested. The old Raft
+// server must have stopped, and its files must be quarantined. Startup continues with
+// ConfigureQuorum.
 func (m *Member) SetDirectoryID(directory uuid.UUID) error {
 	if err := m.bootstrapper.ReplaceDirectoryID(directory); err != nil {
 		return err

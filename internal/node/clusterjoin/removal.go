@@ -39,8 +39,9 @@ func (m *Member) Barrier(ctx context.Context) error {
 	return err
 }
 
-// watchRemoval ends with an error if this broker's Raft server was removed while it was down or cut
-// off. It would otherwise wait for ever, or go on giving clients its old metadata.
+// watchRemoval ends with an error if this broker's Raft server was removed while the broker was
+// down or unreachable. The broker would otherwise wait indefinitely, or continue to serve its old
+// metadata to clients.
 func (m *Member) watchRemoval(ctx context.Context, starting bool) error {
 	q := m.quorum.Load()
 	for leaderless := 1; timeutil.Sleep(ctx.Done(), timeutil.UntilTick(time.Now(), removalCheckInterval)); leaderless++ {
@@ -92,9 +93,10 @@ func (all raftServers) of(id metadata.BrokerID) *wire.PbServer {
 	return nil
 }
 
-// findLeader finds the leader among the brokers that gossip knows, and returns its quorum. A broker
-// that was away when its server was removed has no other way to learn of that. A leader that has
-// not committed the given index may be an old one that is cut off, and does not count.
+// findLeader finds the leader among the brokers that gossip knows, and returns it with its Raft
+// configuration. A broker that was down when its server was removed has no other way to learn of
+// that. A leader that has not committed the given index may be a deposed one in a network
+// partition, and is ignored.
 func (m *Member) findLeader(ctx context.Context, index uint64) (metadata.BrokerID, raftServers) {
 	for _, g := range m.gossip.Members() {
 		if g.Broker == int32(m.Record().Node) || g.ClusterID != m.Record().ClusterID {
@@ -108,7 +110,8 @@ func (m *Member) findLeader(ctx context.Context, index uint64) (metadata.BrokerI
 	return metadata.NoBroker, nil
 }
 
-// describeQuorum returns nil unless the broker answers, which it does once it has the metadata log.
+// describeQuorum returns nil unless the broker responds, which it does once it has opened the
+// metadata log.
 func (m *Member) describeQuorum(ctx context.Context, id metadata.BrokerID) *wire.PbQuorum {
 	ctx, cancel := context.WithTimeout(ctx, 3*removalCheckInterval)
 	defer cancel()

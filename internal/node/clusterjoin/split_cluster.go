@@ -10,13 +10,13 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A broker that has once started alone remains a cluster of its own, whatever settings it is given
-// later. Such a broker keeps running, because it may hold records. It reports the signs that the
-// operator meant it to be part of a larger cluster.
+// A broker that has once started alone remains a single-broker cluster, whatever settings it is
+// given later. Such a broker keeps running, because it may hold records. It reports the signs that
+// the operator meant it to be part of a larger cluster.
 
-// UnmetBootstrapExpect returns karst.bootstrap.expect if that is more than 1 and the broker has been the only
-// one since its start. Otherwise it returns 0. So a cluster that is being shrunk to one broker is
-// not reported before the next restart, at which the operator can change the setting.
+// UnmetBootstrapExpect returns karst.bootstrap.expect if that is more than 1 and this broker has
+// been the only one since it started. Otherwise it returns 0. So a cluster that is being shrunk to
+// one broker is not reported before the next restart, at which the operator can change the setting.
 func (m *Member) UnmetBootstrapExpect() int32 {
 	if !m.startedAlone.Load() || !m.isOnlyBroker() {
 		return 0
@@ -38,8 +38,8 @@ func (m *Member) warnIfAlone() {
 	}
 }
 
-// ForeignBrokers lists the brokers of other clusters that gossip has met. Those at an address that this
-// broker dials come first.
+// ForeignBrokers lists the brokers of other clusters that gossip has met. Those at an address that
+// this broker dials come first.
 func (m *Member) ForeignBrokers() (all []kctlmsg.ForeignBroker) {
 	add := func(clusters map[string]uuid.UUID, visitor bool) {
 		for _, addr := range slices.Sorted(maps.Keys(clusters)) {
@@ -51,7 +51,8 @@ func (m *Member) ForeignBrokers() (all []kctlmsg.ForeignBroker) {
 	return all
 }
 
-// SplitClusterWarnings returns a message for each join address at which a broker of another cluster answers.
+// SplitClusterWarnings returns a message for each join address at which a broker of another cluster
+// responds.
 func (m *Member) SplitClusterWarnings() (lines []string) {
 	for _, s := range m.ForeignBrokers() {
 		if !s.Visitor {

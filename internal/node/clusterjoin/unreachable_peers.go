@@ -23,7 +23,8 @@ func (m *Member) withUnreachablePeers(reason string) string {
 	return strings.Join(append([]string{reason}, lines...), "; ")
 }
 
-// WaitWithReason runs wait, and meanwhile reports reason together with the peers that cannot be reached.
+// WaitWithReason runs wait, and meanwhile reports reason together with the peers that cannot be
+// reached.
 func (m *Member) WaitWithReason(ctx context.Context, reason string, wait func(context.Context) error) error {
 	m.o.OnWaiting(reason)
 	done := make(chan struct{})

@@ -15,17 +15,18 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// Three things must agree before brokers can talk: the address that a port is bound to, the host
-// that the others are told, and the hosts in the certificate. An operator gives one name for all
-// three, but a name may mean loopback here (Debian writes "127.0.1.1 NAME" into /etc/hosts) or have
-// several addresses, and earlier releases advertised the bound address in its place. This file
-// settles the first two before any port opens, and checks the third.
+// Three things must agree before brokers can communicate: the address that a port is bound to, the
+// host that is advertised to the other brokers, and the hosts in the certificate. An operator gives
+// one name for all three. But a name may resolve to loopback on this machine (Debian writes
+// "127.0.1.1 NAME" into /etc/hosts) or have several addresses, and earlier releases advertised the
+// bound address instead of the name. This file determines the first two before any port opens, and
+// checks the third.
 
 // addressChooser holds the state while chooseAddresses chooses the addresses.
 type addressChooser struct {
 	l       *loader
 	b       *config.Broker
-	remote  bool // --join leads to another machine
+	remote  bool // --join lists another machine
 	upgrade bool // the data was in a cluster under a release that advertised addresses only
 	widened bool // the name of the cluster port resolves to loopback, so it listens on other addresses too
 }
@@ -33,7 +34,7 @@ type addressChooser struct {
 // chooseAddresses chooses the addresses to bind, and the host that is advertised for the cluster
 // port.
 func (l *loader) chooseAddresses(b *config.Broker) {
-	record, member, _ := bootstrap.Load(l.host.files, b.Data) // the start reports a damaged record
+	record, member, _ := bootstrap.Load(l.host.files, b.Data) // startup reports a corrupt record
 	p := &addressChooser{l: l, b: b, upgrade: member && l.existing && !record.AdvertisesHostName}
 	c := &b.Cluster
 	given := hostOf(c.ClusterAddr)
@@ -46,7 +47,7 @@ func (l *loader) chooseAddresses(b *config.Broker) {
 	p.advertiseGossip()
 	hosts := p.clusterHosts(given)
 	if len(hosts) == 0 {
-		return // the start reports that no interface can be reached
+		return // startup reports that no interface is reachable
 	}
 	host := p.firstCertifiedHost(hosts)
 	c.ClusterAdvertise = net.JoinHostPort(host, cmp.Or(portOf(c.ClusterAdvertise), "0"))
@@ -123,7 +124,7 @@ func (p *addressChooser) bind(spec portSpec, all []string) string {
 	own := slices.IndexFunc(ips, func(a netip.Addr) bool { return !p.l.host.isForeign(a) })
 	switch {
 	case own < 0:
-		return addr // the start reports it
+		return addr // startup reports the error
 	case !ips[own].IsLoopback() && len(ips) == 1:
 		return addr
 	case !ips[own].IsLoopback():
@@ -165,8 +166,8 @@ func (p *addressChooser) bindTo(hosts []string, port string) string {
 	return addr
 }
 
-// advertiseGossip drops an advertised loopback host, which would send other brokers to their own
-// machines. AdvertisedGossip then chooses one.
+// advertiseGossip drops an advertised loopback host, which would make other brokers connect to
+// their own machines. AdvertisedGossip then chooses a host.
 func (p *addressChooser) advertiseGossip() {
 	c := &p.b.Cluster
 	name := hostOf(c.GossipAdvertise)
@@ -238,7 +239,7 @@ func (p *addressChooser) ownHosts() (hosts []string) {
 }
 
 // clusterCertificate returns the certificate of the cluster port. It returns nil without TLS, and
-// for files that the start will refuse.
+// for files that startup will reject.
 func (p *addressChooser) clusterCertificate() *x509.Certificate {
 	c := p.b.Cluster
 	if c.TLSCert == "" || c.TLS == config.TLSOff {
@@ -252,8 +253,8 @@ func (p *addressChooser) clusterCertificate() *x509.Certificate {
 }
 
 // firstCertifiedHost returns the first of the hosts for which the cluster certificate is valid. If
-// there is no such host, no other broker would accept this broker. The start is then refused if the
-// broker could only form a new cluster or wait for ever.
+// there is no such host, no other broker would accept this broker. The settings are then rejected
+// if the broker could only form a new cluster or wait indefinitely.
 func (p *addressChooser) firstCertifiedHost(hosts []string) string {
 	leaf := p.clusterCertificate()
 	if leaf == nil {
@@ -276,7 +277,8 @@ func (p *addressChooser) firstCertifiedHost(hosts []string) string {
 	return hosts[0]
 }
 
-// DescribeHostMismatch explains that a broker's certificate lacks the host which it advertises.
+// DescribeHostMismatch explains that a broker's certificate is not valid for the host that it
+// advertises.
 func DescribeHostMismatch(leaf *x509.Certificate, host string) string {
 	return fmt.Sprintf("the certificate is valid for %s, but other brokers connect to this broker as %s and would "+
 		"reject it; issue a new certificate with `kctl cluster certs %[2]s`, or set --cluster-advertise to a host "+

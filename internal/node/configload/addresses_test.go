@@ -13,8 +13,8 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// addressCase is a start on testHost, which has 198.51.100.1 and, on the way to the others,
-// 192.0.2.1.
+// addressCase is a startup on testHost, which has the address 198.51.100.1 and, on the route to the
+// other brokers, 192.0.2.1.
 type addressCase struct {
 	name, file   string
 	covers       string // hosts of the cluster port's certificate; empty: none
@@ -22,8 +22,8 @@ type addressCase struct {
 	busy         string // an address that another process listens on
 	validateOnly bool
 	addrs        string // of the machine; empty: those of testHost
-	// The listener, the HTTP port and the cluster port as they are bound, and the hosts that
-	// other brokers are told for the cluster port and for gossip.
+	// The bound addresses of the listener, the HTTP port and the cluster port, and the advertised
+	// hosts of the cluster port and of gossip.
 	binds, advertised string
 	extra             string // the further hosts of the listener
 	wantErr, warned   string
@@ -219,7 +219,7 @@ func TestUpgradeKeepsWorkingAdvertisedAddress(t *testing.T) {
 	})
 }
 
-// A broker that others could not reach or would refuse founds no cluster.
+// A broker that others could not reach or would reject does not form a new cluster.
 func TestCertificateMustCoverAdvertisedHost(t *testing.T) {
 	const k1, wrong = "listeners=k1:9092 karst.join=k2:7946", "valid for k2, but other brokers connect to this broker as k1"
 	checkAddresses(t, []addressCase{

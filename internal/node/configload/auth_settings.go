@@ -32,7 +32,7 @@ func (l *loader) translateAuthSettings() {
 	l.deriveFromJVMProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls", "karst.sasl.oauthbearer.allowed.urls")
 	if hasSASL {
 		l.deriveFromJVMProperty("java.security.auth.login.config", "karst.sasl.jaas.file")
-		if !l.has("sasl.kerberos.service.name") { // otherwise Kafka's default, GSSAPI, is meant, and is refused
+		if !l.has("sasl.kerberos.service.name") { // otherwise Kafka's default, GSSAPI, is meant, and is rejected
 			l.derive("sasl.enabled.mechanisms", "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN", "default")
 		}
 	}
@@ -49,8 +49,9 @@ func (l *loader) securityProtocol(listener string) string {
 
 var separators = strings.NewReplacer("_", ".", "-", ".")
 
-// respellListenerSettings corrects the separators and the letter case in listener prefixes. The name of a variable does
-// not tell SASL_SSL from SASL.SSL, and a security setting that misses its listener would be lost silently.
+// respellListenerSettings corrects the separators and the case in listener prefixes. A variable's
+// name cannot distinguish SASL_SSL from SASL.SSL, and a security setting that does not match its
+// listener would be lost silently.
 func (l *loader) respellListenerSettings(listeners, controllers []string) {
 	var prefixes []string
 	for _, mechanism := range []string{"", "plain.", "scram-sha-256.", "scram-sha-512.", "oauthbearer."} {
@@ -71,7 +72,7 @@ func (l *loader) respellListenerSettings(listeners, controllers []string) {
 		s := l.raw[name]
 		delete(l.raw, name)
 		s.name = prefixes[i] + option
-		if exact, set := l.raw[s.name]; !set || exact.rawText != "" && s.rawText == "" { // only a file is weaker
+		if exact, set := l.raw[s.name]; !set || exact.rawText != "" && s.rawText == "" { // only a file has lower precedence
 			l.raw[s.name] = s
 		}
 	}
@@ -84,7 +85,8 @@ var pemLocations = map[string]string{
 	"ssl.truststore.certificates":    "ssl.truststore.location",
 }
 
-// watchPEMFiles replaces PEM text from a _FILE variable with the file's location, so that renewals are picked up.
+// watchPEMFiles replaces PEM text from a _FILE variable with the file's location, so that rotated
+// certificates are reloaded.
 func (l *loader) watchPEMFiles() {
 	for _, name := range l.names() {
 		prefix, option, ok := config.CutListenerPrefix(name)

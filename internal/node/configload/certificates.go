@@ -15,7 +15,8 @@ import (
 	"github.com/karstlog/karst/internal/security/certs"
 )
 
-// ClusterCertConfig says where the certificates of the cluster port are.
+// ClusterCertConfig returns the locations of the cluster port's certificate, key, CA and revocation
+// list.
 func ClusterCertConfig(b *config.Broker) certs.Config {
 	c := b.Cluster
 	return certs.Config{
@@ -35,7 +36,8 @@ func (l *loader) verifyCertificates(b *config.Broker, clustered bool) {
 		if t == nil {
 			continue
 		}
-		// An upgrade must not stop a broker that has run like this. It logs a warning instead.
+		// An upgrade must not stop a broker that has already run with these settings. It logs a
+		// warning instead.
 		if conflict, ok := errors.AsType[*config.ConflictError](b.CheckTrustStore(name)); ok && !l.existing {
 			l.reject(conflict, conflict.Names...)
 			repeats := func(w Warning) bool { return strings.HasSuffix(conflict.Reason, w.Text) }
@@ -55,7 +57,7 @@ func (l *loader) verifyCertificates(b *config.Broker, clustered bool) {
 		}
 		leaf := l.verifyCertificate(authn.CertConfig(t), "clients of listener "+name, options)
 		for _, a := range b.Advertised {
-			// This is no error, because clients may be configured not to verify host names.
+			// This is not an error, because clients may be configured not to verify host names.
 			if a.Name == name && leaf != nil && certs.VerifyHost(leaf, a.Host) != nil {
 				l.warn(fmt.Sprintf("listener %s is advertised as %s, but its certificate is valid for %s, so clients "+
 					"that verify host names cannot connect", name, a.Host, describeHosts(leaf)), "advertised.listeners")
@@ -81,12 +83,13 @@ func (o storeOptions) causeOf(err error) string {
 // verifyCertificate returns the certificate, or nil if the stores cannot be read.
 func (l *loader) verifyCertificate(stores certs.Config, peers string, options storeOptions) *x509.Certificate {
 	report := l.rejectWith
-	if l.existing || l.o.Embedded { // it may have run so, or have other stores that were set at run time
+	if l.existing || l.o.Embedded { // it may have run like this, or have other stores in its dynamic settings
 		report = l.warn
 	}
 	m, err := stores.Load()
 	if err != nil {
-		// Settings are also checked on machines that lack the files. The start reports that.
+		// Settings are also validated on machines that do not have the files. Startup reports a
+		// missing file.
 		if !errors.As(err, new(*fs.PathError)) {
 			report(peers+" cannot connect: "+err.Error(), options.causeOf(err))
 		}

@@ -45,7 +45,8 @@ func (s setting) syntaxHint() string {
 	return ""
 }
 
-// checkLocations refuses directories and addresses that are valid but cannot be what was meant.
+// checkLocations rejects directories and addresses that are valid but cannot be what the operator
+// meant.
 func (l *loader) checkLocations() {
 	for _, name := range directoryOptions {
 		s, value := l.raw[name], l.value(name)
@@ -71,8 +72,8 @@ func (l *loader) checkLocations() {
 	}
 }
 
-// isFreeForm reports whether a setting is a text or a list that was given, and is no secret. Its
-// own check may well accept a comment, quotes or a placeholder.
+// isFreeForm reports whether a setting was given, is a string or a list, and is not a secret. The
+// validation of such a setting may accept a comment, quotes or a placeholder as part of the value.
 func (l *loader) isFreeForm(name string) bool {
 	o, known := config.Lookup(config.ScopeBroker, name)
 	if !known || o.Treatment != config.Honour || o.Type != config.TypeString && o.Type != config.TypeList ||
@@ -100,7 +101,7 @@ func (l *loader) checkLiteral(name string) {
 	}
 }
 
-// rejectUnsupportedStorage refuses settings that ask for a storage location or a retention which
+// rejectUnsupportedStorage rejects settings that ask for a storage location or a retention which
 // Karst would not provide.
 func (l *loader) rejectUnsupportedStorage() {
 	if name := "confluent.tier.enable"; l.isTrue(name) {
@@ -122,8 +123,8 @@ func (l *loader) rejectUnsupportedStorage() {
 	}
 }
 
-// checkFileKind refuses a configuration file that holds environment variables or belongs to
-// another program. With such a file, the broker would start with defaults only.
+// checkFileKind rejects a configuration file that holds environment variables or belongs to another
+// program. With such a file, the broker would start with defaults only.
 func (l *loader) checkFileKind() {
 	for _, name := range l.names() {
 		rest, isVariable := strings.CutPrefix(strings.Replace(name, "KAFKA_CFG_", "KAFKA_", 1), "KAFKA_")

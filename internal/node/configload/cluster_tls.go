@@ -18,7 +18,7 @@ func (l *loader) secureCluster(b *config.Broker) {
 	}
 }
 
-// guardClusterPort decides what to do if clients must log in but the cluster port has no
+// guardClusterPort decides what to do if clients must authenticate but the cluster port has no
 // certificates.
 func (l *loader) guardClusterPort(b *config.Broker) {
 	c := &b.Cluster
@@ -36,13 +36,15 @@ func (l *loader) guardClusterPort(b *config.Broker) {
 	}
 }
 
-// ClusterPortExposed reports whether clients log in and other machines can reach the cluster port.
+// ClusterPortExposed reports whether clients must authenticate and other machines can reach the
+// cluster port.
 func ClusterPortExposed(b *config.Broker) bool {
 	host, _, _ := net.SplitHostPort(b.Cluster.ClusterAddr)
 	return b.Authenticates() && !IsLoopback(host)
 }
 
-// CheckClusterPort returns an error if the cluster port would bypass the login and no setting accepts that.
+// CheckClusterPort returns an error if the cluster port would bypass authentication and no setting
+// explicitly allows that.
 func CheckClusterPort(b *config.Broker) error {
 	if b.Cluster.TLS != "" || !ClusterPortExposed(b) {
 		return nil

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// A plain cluster port does not bypass the login unless a setting accepts that.
+// An unencrypted cluster port must not bypass authentication unless a setting allows that.
 func TestClientAuthenticationRequiresTLSOnClusterPort(t *testing.T) {
 	const (
 		sasl  = "listeners=SASL_PLAINTEXT://:9092 "

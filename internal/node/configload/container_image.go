@@ -29,8 +29,9 @@ var imageConfigFiles = []string{
 	"/mnt/shared/config/server.properties", "/bitnami/kafka/config/server.properties", "/opt/bitnami/kafka/config/server.properties",
 }
 
-// otherConfigFiles are the further files that the images of wurstmeister, Apache, Bitnami and
-// Confluent read. Karst does not, since that would change the values of brokers that run today.
+// otherConfigFiles are the additional files that the images of wurstmeister, Apache, Bitnami and
+// Confluent read. Karst does not read them, because that would change the settings of existing
+// brokers.
 var otherConfigFiles = []string{
 	"/opt/kafka/config/server.properties", "/opt/kafka/config/kraft/server.properties",
 	"/bitnami/kafka/config/kraft/server.properties", "/opt/bitnami/kafka/config/kraft/server.properties",
@@ -38,7 +39,8 @@ var otherConfigFiles = []string{
 	"/etc/kafka/docker/server.properties",
 }
 
-// warnOfUnreadFiles names the files in an image that have a setting which the broker did not get.
+// warnOfUnreadFiles warns about each configuration file in an image that has a setting which the
+// broker did not load.
 func (in *input) warnOfUnreadFiles() {
 	isMissing := func(s setting) bool {
 		return !slices.ContainsFunc(in.settings, func(got setting) bool { return got.name == s.name && got.value == s.value })
@@ -71,7 +73,7 @@ func (in *input) detectImage() {
 }
 
 // chooseImageDataDir chooses the data directory in a container. Metadata goes to the volume that
-// holds the logs: logs that outlive their metadata cannot be served.
+// holds the logs, because logs whose metadata is lost cannot be served.
 func (l *loader) chooseImageDataDir() {
 	if l.holdsBrokerData(imageData) {
 		l.keepImageData()
@@ -90,8 +92,8 @@ func (l *loader) chooseImageDataDir() {
 }
 
 // keepImageData drops the settings that would move a broker away from its existing data in /data.
-// Karst's first container image ignored those settings: it passed --data /data, which won over
-// variables, and it read no mounted file.
+// Karst's first container image ignored those settings: it passed --data /data, which took
+// precedence over variables, and it read no mounted file.
 func (l *loader) keepImageData() {
 	drop := func(name string) {
 		l.warn("this setting is ignored, because the broker already has data in "+imageData+"; move the data to "+

@@ -14,8 +14,8 @@ import (
 	storagefiles "github.com/karstlog/karst/storage/files"
 )
 
-// A data directory may have been used under another interpretation of KAFKA_ variables. This file
-// only checks that no effective value changes when such a directory is migrated.
+// A data directory may have been used by a release that interpreted KAFKA_ variables differently.
+// This file only checks that no effective value changes when such a directory is migrated.
 //
 // The other interpretations read some variables literally and let them override all names of a
 // setting, which is how KARST_ variables work. They are therefore reproduced by adding those KARST_
@@ -143,7 +143,8 @@ func (l *loader) unusedPin(name string, old *loader, pins map[string]bool) strin
 	if name != joinerInterpretation || old.Broker == nil {
 		return ""
 	}
-	// Of the variables that l ignores, a joiner accepted only those with an ambiguous value.
+	// Of the variables that l ignores, joinerInterpretation accepted only those with an ambiguous
+	// value.
 	for _, s := range l.settings {
 		if s.ignorable && pins[s.source] &&
 			!slices.ContainsFunc(old.Broker.Outdated, func(o config.Outdated) bool { return o.Name == s.name }) {
@@ -164,7 +165,7 @@ func (l *loader) effective(option string) setting {
 	return setting{name: option, value: o.Default}
 }
 
-// describeChange says why a value would change and how to keep it. unreadable is the error of
+// describeChange explains why a value would change and how to keep it. unreadable is the error from
 // reading interpretationFile.
 func describeChange(was, now setting, unreadable error) error {
 	variable := ownVariableOf(was.name)

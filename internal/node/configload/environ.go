@@ -15,15 +15,15 @@ import (
 type setting struct {
 	name, value string
 	source      string // "flag", "--set", "KAFKA_NODE_ID", "server.properties:12"
-	rawText     string // the value as it stands in a file, with its escapes; empty for other sources
+	rawText     string // the value as written in a file, with its escapes; empty for other sources
 	derived     bool   // not given by the operator
 	secret      bool   // the value is a secret, whatever the option; see secrets.go
 	masked      bool   // name stands for lines of a file that may be part of a secret
 	layer       layer
 	fromFile    bool // the value is the content of a file that a _FILE variable names
 	afterBOM    bool // a byte order mark precedes the name
-	// ignorable says that Kafka does not read the source in this way. If the value is refused, the
-	// start goes on without it.
+	// ignorable indicates that Kafka does not read the source in this way. If the value is
+	// rejected, startup continues without it.
 	ignorable bool
 }
 
@@ -31,8 +31,8 @@ const flagSource, setSource = "flag", "--set"
 
 // environment holds the settings found in environment variables.
 type environment struct {
-	karst, kafka []setting // by name of the variable
-	ignored      int       // variables under KAFKA_ that are no settings, such as KAFKA_HEAP_OPTS
+	karst, kafka []setting // sorted by variable name
+	ignored      int       // counts the KAFKA_ variables that are not settings, such as KAFKA_HEAP_OPTS
 	warnings     []Warning // about ignored variables
 	// empty has the variables without a value, by their options. They override no other source.
 	empty map[string]string
@@ -81,16 +81,17 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 	return env, nil
 }
 
-// imageVariables matches the variables that Kafka's images and scripts keep for themselves. The
-// loader reads some by name, and the others are about Java or about logins between brokers.
+// imageVariables matches the variables that Kafka's images and scripts use internally. The loader
+// reads some by name, and the others concern Java or authentication between brokers.
 var imageVariables = lazyregexp.New(`^KAFKA_((\w+_)?OPTS|JMX_\w+|TOOLS_LOG4J_\w+|VERSION|HOME|DEBUG|` +
 	`ENABLE_KRAFT|SKIP_KRAFT_STORAGE_INIT|CONF_FILE|(INTER_BROKER|CONTROLLER)_(USER|PASSWORD)(_FILE)?|` +
 	`TLS_(TYPE|TRUSTSTORE_FILE|(\w+_)?CLIENT_AUTH)|CERTIFICATE_PASSWORD(_FILE)?|` +
 	`SSL_((KEY|TRUST)STORE_(FILENAME|CREDENTIALS)|KEY_CREDENTIALS)|CREATE_TOPICS_SEPARATOR|` +
 	`(NODE_ID|BROKER_ID|BROKER_RACK|CONTROLLER_QUORUM_VOTERS)_COMMAND)$`)
 
-// unknownVariable warns of a KAFKA_ variable as of the line that an image would write for it. It is
-// no Entry, because it may be meant for another program, and so must not stop even a strict start.
+// unknownVariable returns the warning for an unknown KAFKA_ variable, like that for the line that
+// an image would write for it. The variable gets no Entry, because it may be meant for another
+// program, and so must not fail startup even with --strict-config.
 func unknownVariable(name, option string) Warning {
 	near := config.Suggest(config.ScopeBroker, option)
 	if near != "" {
@@ -102,16 +103,17 @@ func unknownVariable(name, option string) Warning {
 	return Warning{Names: []string{name}, Text: unknownOption + didYouMean(near)}
 }
 
-// mayBeForAnotherProgram reports whether a KAFKA_ variable leads to one of Karst's own options, but
-// may be meant for another program, as KAFKA_LOG_LEVEL is. Options of security do not count: a
-// broker that started without them would be open.
+// mayBeForAnotherProgram reports whether a KAFKA_ variable maps to one of Karst's own options, but
+// may be meant for another program, as KAFKA_LOG_LEVEL is. Security options do not count, because a
+// broker that started without them would be unprotected.
 func mayBeForAnotherProgram(variable, option string) bool {
 	return strings.HasPrefix(variable, "KAFKA_") && !strings.Contains(variable, "_KARST_") &&
 		isOwnOption(option) && !isSecurity(option) &&
 		option != "karst.create.topics" && option != "karst.cluster.id" // Kafka's images have these
 }
 
-// isOwnOption reports whether Kafka lacks an option. Those of mirrors are from KIP-1279.
+// isOwnOption reports whether an option exists only in Karst and not in Kafka. The mirror options
+// are from KIP-1279.
 func isOwnOption(name string) bool {
 	return strings.HasPrefix(name, "karst.") || strings.HasPrefix(name, "mirror.")
 }
@@ -134,8 +136,8 @@ func isReservedVariable(name string) bool {
 
 var serviceLink = lazyregexp.New(`_SERVICE_(HOST$|PORT($|_))|_PORT_\d+_(TCP|UDP)`)
 
-// fromOrchestrator says whether Kubernetes or Docker has made a variable for a service whose name
-// happens to begin with karst or kafka: KARST_SERVICE_HOST, KAFKA_UI_PORT_80_TCP_ADDR.
+// fromOrchestrator reports whether Kubernetes or Docker has generated a variable for a service
+// whose name happens to begin with karst or kafka: KARST_SERVICE_HOST, KAFKA_UI_PORT_80_TCP_ADDR.
 func fromOrchestrator(name, value string) bool {
 	return strings.HasPrefix(name, "KARST_SERVICE_") || strings.HasPrefix(name, "KARST_PORT") ||
 		strings.HasPrefix(value, "tcp://") || strings.HasPrefix(value, "udp://") || serviceLink().MatchString(name)
@@ -175,7 +177,7 @@ func variable(name, value string, readFile func(string) ([]byte, error)) (s sett
 }
 
 // OptionOfVariable returns the option that an environment variable sets, or "" if there is none.
-// fromFile says that the variable names a file with the value.
+// fromFile indicates that the variable names a file with the value.
 func OptionOfVariable(name string) (option string, fromFile bool) {
 	s, known, _ := variable(name, "-", func(string) ([]byte, error) { return nil, nil }) // only reading fails
 	if !known || isReservedVariable(name) {

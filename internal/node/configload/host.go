@@ -68,8 +68,8 @@ func cachedLookup(lookup func(string) []netip.Addr) func(string) []netip.Addr {
 	}
 }
 
-// advertisedName is what clients are told for a listener on every interface: the host's name if it resolves to an address
-// other than loopback, else the first global address.
+// advertisedName returns the host to advertise for a listener that binds all interfaces: the
+// machine's name if it resolves to an address other than loopback, else the first global address.
 func (h *Host) advertisedName() string {
 	if slices.ContainsFunc(h.resolve(h.name), netip.Addr.IsGlobalUnicast) {
 		return h.name
@@ -115,8 +115,8 @@ func (h *Host) isForeign(a netip.Addr) bool {
 	return !a.IsLoopback() && !a.IsUnspecified() && !slices.Contains(h.addrs(), a.WithZone(""))
 }
 
-// isLoopbackAlias reports whether a name is loopback here and may be this machine's address
-// elsewhere.
+// isLoopbackAlias reports whether a name resolves to loopback on this machine, although other
+// machines may resolve it to this machine's real address.
 func (h *Host) isLoopbackAlias(name string) bool {
 	return isName(name) && !IsLoopback(name) && slices.ContainsFunc(h.resolve(name), netip.Addr.IsLoopback)
 }
@@ -141,8 +141,8 @@ func (h *Host) CheckReachable(t config.Cluster, clusterAddr string) error {
 		"machine's host name or address", clusterAddr)
 }
 
-// sourceAddr returns this machine's address on the way to the first of peers that is not loopback.
-// On a machine with several networks, that is the one which the peer can answer.
+// sourceAddr returns this machine's address on the route to the first of peers that is not
+// loopback. On a machine with several networks, that is the address to which the peer can reply.
 func (h *Host) sourceAddr(peers []string) (string, bool) {
 	for _, peer := range peers {
 		for _, to := range h.resolve(hostOf(peer)) {
@@ -290,8 +290,9 @@ func (h *Host) AdvertisedCluster(t config.Cluster, bound *net.TCPAddr) (string, 
 	return net.JoinHostPort(addr, port), nil
 }
 
-// AdvertisedGossip keeps gossip on the network of the advertised cluster port. Left to itself, memberlist picks any private
-// address and fails on a host that has none. The address of a proxy is not used: it may not forward gossip.
+// AdvertisedGossip returns the gossip address to advertise, which is on the network of the
+// advertised cluster port. By default, memberlist picks any private address and fails on a host
+// that has none. The address of a proxy is not used, because it may not forward gossip.
 func (h *Host) AdvertisedGossip(t config.Cluster, clusterAddr string) string {
 	bind, port := hostOf(t.GossipAddr), cmp.Or(portOf(t.GossipAdvertise), "0")
 	if hostOf(t.GossipAdvertise) != "" || t.GossipAdvertise == "" && !isWildcard(bind) {

@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/util/properties"
 )
 
-// dialect says which of Kafka's images reads a variable. Each ignores those of the other.
+// dialect identifies which of Kafka's container images reads an environment variable. Each image
+// ignores the variables of the other.
 type dialect int8
 
 const (
@@ -19,7 +20,8 @@ const (
 	bitnami
 )
 
-// dialect is anyImage for all but the variables that name one of Kafka's options.
+// dialect returns the image that reads the setting. It is anyImage except for a variable that names
+// one of Kafka's options.
 func (s setting) dialect() dialect {
 	switch {
 	case s.layer != inKafkaVariable || isOwnOption(s.name):
@@ -30,7 +32,7 @@ func (s setting) dialect() dialect {
 	return apache
 }
 
-// dialectOf recognizes the image by the variables without which it does not start.
+// dialectOf recognizes the image by the variables that it requires in order to start.
 func dialectOf(variables []setting) dialect {
 	found := anyImage
 	for _, s := range variables {
@@ -44,9 +46,9 @@ func dialectOf(variables []setting) dialect {
 	return found
 }
 
-// valueViaImage returns the value that Java reads after an image has written the variable into a
-// properties file. If the text does not make exactly one property there, it stays as it is, and
-// whole is false: Kafka would lose a part of it, or the next variable.
+// valueViaImage returns the value that Java reads after a Kafka image has written the variable into
+// a properties file. If the text does not form exactly one property there, it is returned unchanged
+// and whole is false: Kafka would lose a part of it, or the next variable.
 func (s setting) valueViaImage() (value string, whole bool) {
 	if s.dialect() == anyImage || s.fromFile {
 		return s.value, true
@@ -58,8 +60,8 @@ func (s setting) valueViaImage() (value string, whole bool) {
 	return props[0].Value, true
 }
 
-// warnOfDifferences names the input that every broker reads otherwise than Kafka does, because
-// Kafka's reading is not what its author can have meant.
+// warnOfDifferences warns about input that Karst always reads differently from Kafka, because
+// Kafka's interpretation cannot be what the operator meant.
 func (l *loader) warnOfDifferences() {
 	for _, given := range l.settings {
 		o, _ := config.Lookup(config.ScopeBroker, given.name)

@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// configuration is a mounted file and variables, with what Kafka makes of them.
+// configuration is a mounted file and environment variables, together with Kafka's interpretation
+// of them.
 type configuration struct {
 	File string            `json:"file"`
 	Env  map[string]string `json:"env"`
@@ -42,8 +43,8 @@ type generator struct {
 
 func (g *generator) pick(from ...string) string { return from[g.IntN(len(from))] }
 
-// oddities write an option in a way that Karst reads differently on purpose, and return its name.
-// The keys are the words with which docs/compatibility.md says so.
+// oddities write an option in a way that Karst deliberately reads differently, and return its name.
+// Each key is the phrase with which docs/compatibility.md documents that difference.
 var oddities = map[string]func(*generator) string{
 	"rejects a number with a unit": func(g *generator) string {
 		return g.set(g.pick("log.retention.ms", "log.roll.hours"), g.pick("7d", "2h"))
@@ -79,8 +80,9 @@ var oddities = map[string]func(*generator) string{
 	},
 }
 
-// generate makes the configuration of a seed. It has an oddity, or else rival names of a setting,
-// a text with escapes, variables that are no settings, and the seed's turn of all options.
+// generate returns the configuration for a seed. It has an oddity, or else conflicting names of a
+// setting, a text with escapes, variables that are not settings, and the seed's share of all
+// options.
 func generate(seed int) configuration {
 	g := &generator{Rand: rand.New(rand.NewPCG(uint64(seed), 0))}
 	g.Env, g.Values = map[string]string{}, map[string]string{}
@@ -110,7 +112,7 @@ func generate(seed int) configuration {
 	options := slices.DeleteFunc(slices.Clone(config.Options(config.ScopeBroker)), func(o config.Option) bool {
 		return o.Treatment != config.Honour || isOwnOption(o.Name) || o.Default == "" ||
 			len(namesOf(o.Name)) > 1 || o.Name == "listeners" || o.Name == protocolMapOption ||
-			isThrottleRate(o.Name) || o.Name == "allow.everyone.if.no.acl.found" // which KafkaConfig lacks
+			isThrottleRate(o.Name) || o.Name == "allow.everyone.if.no.acl.found" // which KafkaConfig does not have
 	})
 	o := options[(seed-seed/7)%len(options)]
 	g.set(o.Name, g.anyValue(o))

@@ -33,9 +33,9 @@ func orFail[T any](v T, err error) func(*testing.T) T {
 	}
 }
 
-// Kafka's answers come from the wrapper of its image and from its class KafkaConfig.
+// Kafka's results come from the wrapper of its image and from its class KafkaConfig.
 //
-// Kafka's file and variables mean the same here, or the start says what differs.
+// Kafka's file and variables have the same meaning in Karst, or startup reports the difference.
 func TestConfigurationsAreInterpretedAsInKafka(t *testing.T) {
 	page := string(orFail(os.ReadFile("../../../docs/compatibility.md"))(t))
 	counts := map[string]int{}
@@ -54,8 +54,8 @@ func TestConfigurationsAreInterpretedAsInKafka(t *testing.T) {
 	t.Log(counts)
 }
 
-// compare returns how a new broker differs from Kafka, and the words under which the manual must
-// list that. There are none for another value of which the start says nothing.
+// compare returns how a new broker differs from Kafka, and the phrase under which the manual must
+// list that. The phrase is empty for a different value that startup does not report.
 func (c configuration) compare() (difference, listedAs string) {
 	o := Options{File: "f", ReadFile: files(map[string]string{"f": c.File}), KafkaCompat: true, host: testHost()}
 	for name, value := range c.complete().Env {
@@ -81,7 +81,7 @@ func (c configuration) compare() (difference, listedAs string) {
 	return difference, c.Oddity
 }
 
-// rejections are the checks that only one side makes, by their words in the manual.
+// rejections are the checks that only Kafka or only Karst makes, by their phrase in the manual.
 var rejections = map[string]*regexp.Regexp{
 	"rejects some timeouts and intervals": regexp.MustCompile(`^only Kafka refuses: (group\.\S+\.ms must be|` +
 		`requirement failed: (replica|connection)\.\S+ should always be)`),

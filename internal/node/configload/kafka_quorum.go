@@ -31,11 +31,12 @@ type voter struct {
 type kafkaQuorum struct {
 	option   string // the option that lists the voters
 	voters   []voter
-	self     *voter           // nil: this broker is no voter
+	self     *voter           // nil: this broker is not a voter
 	listener *config.Listener // the controller listener; nil: none
 }
 
-// clusterGiven reports whether Karst's own settings say how the cluster forms. They win over Kafka's.
+// clusterGiven reports whether Karst's own settings specify how the cluster forms. They take
+// precedence over Kafka's.
 func (l *loader) clusterGiven() bool {
 	return l.has("karst.join") || l.isTrue("karst.bootstrap") || l.number("karst.bootstrap.expect") > 0
 }
@@ -53,7 +54,7 @@ func (l *loader) translateQuorum() {
 	if !ok {
 		return
 	}
-	record, _, _ := bootstrap.Load(l.host.files, l.dataDir()) // the start reports a damaged record
+	record, _, _ := bootstrap.Load(l.host.files, l.dataDir()) // startup reports a corrupt record
 	soleVoter := len(q.voters) == 1 && q.self != nil
 	l.markUsed(q.option, "process.roles")
 	switch {
@@ -262,8 +263,8 @@ func (l *loader) preferredClusterPort(q kafkaQuorum, gossip config.Listener) str
 	return strconv.Itoa(config.DefaultClusterPort)
 }
 
-// checkZooKeeper refuses the settings of one broker of a ZooKeeper cluster: they do not name the other brokers, so each
-// would become a cluster of its own.
+// checkZooKeeper rejects the settings of one broker of a ZooKeeper-based cluster. They do not name
+// the other brokers, so each would become a single-broker cluster.
 func (l *loader) checkZooKeeper() {
 	const option = "zookeeper.connect"
 	if !l.has(option) || l.clusterGiven() || l.has(votersOption) || l.has(bootstrapServersOption) {
@@ -285,7 +286,7 @@ func (l *loader) checkZooKeeper() {
 	l.warn("Karst does not use ZooKeeper, so this setting does not connect the broker to other brokers. "+advice, option)
 }
 
-// ImportAdvice ends the errors that refuse an import on several brokers.
+// ImportAdvice is appended to the errors that reject an import on several brokers.
 const ImportAdvice = "choose one broker that has a replica of every partition, and start it with " +
 	"karst.import=true and karst.bootstrap=true. Then start the other brokers with empty directories and " +
 	"karst.join=THAT-HOST:7946"

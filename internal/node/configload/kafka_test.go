@@ -41,13 +41,14 @@ func testHost() *Host {
 	}
 }
 
-// loadCase is a start on testHost. The fields env, dirs, mounts and want are lists separated by white space.
+// loadCase is a startup on testHost. The fields env, dirs, mounts and want are lists separated by
+// white space.
 type loadCase struct {
 	name, file, env string
 	dirs, mounts    string
 	asKafka         bool
 	embedded        bool
-	want            string   // lines of --dry-run; "!name" says that the option is not set
+	want            string   // lines of --dry-run; "!name" means that the option is not set
 	wantErr, warned []string // parts of the error and of the warnings
 }
 

@@ -1,5 +1,9 @@
-// Package configload reads the operator's files, environment and flags into one checked broker configuration. It also
-// translates the settings of Kafka's images and of Kafka's controller quorum.
+// Package configload reads the operator's properties file, environment variables and flags into one
+// validated broker configuration.
+//
+// Load merges the sources by precedence, resolves secrets, and translates the variables of Kafka's
+// container images and Kafka's controller quorum into Karst's settings. It then chooses the
+// addresses to bind and to advertise. It reports all errors together, with secrets redacted.
 package configload
 
 import (
@@ -25,28 +29,29 @@ import (
 type Options struct {
 	// Flags are settings given by flags of their own, by option name ("listeners", "karst.data").
 	Flags map[string]string
-	// Sets are the arguments of --set, "name=value"; the last one of a name counts.
+	// Sets are the arguments of --set, as "name=value". The last one for a name takes precedence.
 	Sets []string
 	// Environ is the environment as os.Environ gives it; nil: none.
 	Environ []string
 	// File is a properties file; empty: none.
 	File string
-	// EmptyFileName says that a file was asked for, but by an empty name.
+	// EmptyFileName indicates that --config was given with an empty value.
 	EmptyFileName bool
 	// ReadFile reads File and the files named by *_FILE variables; nil: os.ReadFile.
 	ReadFile func(name string) ([]byte, error)
-	// Strict refuses names that are not known instead of warning of them (--strict-config).
+	// Strict rejects unknown setting names instead of warning about them (--strict-config).
 	Strict bool
 	// KafkaCompat applies Kafka's default listener and its old host and port settings, for kafka-server-start.
 	KafkaCompat bool
 	// Embedded is for a broker inside another program. Questionable settings then cause warnings,
 	// never errors.
 	Embedded bool
-	// ValidateOnly says that the settings are only checked and no broker starts now. A port that is in
-	// use is then no problem, because the broker with these settings may be the one that uses it.
+	// ValidateOnly indicates that the settings are only checked and no broker is starting. A port
+	// that is in use is then not a problem, because the broker with these settings may be the one
+	// that uses it.
 	ValidateOnly bool
-	// TargetHost names another machine for which the settings are checked. The data, certificates and
-	// network of this one then play no part, and no name is resolved.
+	// TargetHost names another machine for which the settings are validated. The data, certificates
+	// and network of this machine are then ignored, and no name is resolved.
 	TargetHost string
 
 	host *Host // nil: this machine
@@ -63,9 +68,10 @@ type Loaded struct {
 	Entries  []Entry           // every setting that was found, by name
 	// IgnoredVariables counts the KAFKA_* variables that name no setting.
 	IgnoredVariables int
-	// CompatImage says that the process runs in the image that stands in for Kafka's images.
+	// CompatImage indicates that the process runs in the container image that is a drop-in
+	// replacement for Kafka's images.
 	CompatImage bool
-	// FirstStartup says that the data directory holds no broker yet.
+	// FirstStartup indicates that the data directory holds no broker data yet.
 	FirstStartup bool
 
 	redact    func(string) string // hides the secrets of secrets.go in a text
@@ -76,7 +82,7 @@ type Loaded struct {
 type Warning struct {
 	Names     []string // settings, by name
 	Text      string   // a sentence in lower case without the names
-	InEntries bool     // Loaded.Entries says the same
+	InEntries bool     // Loaded.Entries reports the same problem
 }
 
 // String puts the names before the text.
@@ -89,16 +95,16 @@ func (l *Loaded) LogWarnings(log *slog.Logger) {
 	}
 }
 
-// Class says how a setting is treated: honoured, ignored or refused.
+// Class is how a setting is treated: honoured, ignored or rejected.
 type Class int8
 
 // The classes.
 const (
-	Honoured       Class = iota + 1 // it has its effect
-	NotImplemented                  // kept; has an effect in a later version
-	NoEffect                        // accepted, has none
-	UnknownName                     // no option; warned of, or refused with --strict-config
-	RejectedName                    // stops the start
+	Honoured       Class = iota + 1 // it takes effect
+	NotImplemented                  // stored, but its feature is not supported yet
+	NoEffect                        // accepted and ignored
+	UnknownName                     // not an option; a warning, or an error with --strict-config
+	RejectedName                    // fails startup
 )
 
 // String returns the word that `kctl config validate` prints.
@@ -139,7 +145,8 @@ func Load(o Options) (*Loaded, error) {
 	return l.Loaded, secrets{l}.hideSecrets()
 }
 
-// interpretLeniently starts over as long as a source is refused at which Kafka would not stop.
+// interpretLeniently interprets the input. Whenever an ignorable source is rejected, at which Kafka
+// would not stop, it starts over without that source.
 func (in *input) interpretLeniently() *loader {
 	skipped := map[string]bool{}
 	for {
@@ -152,7 +159,7 @@ func (in *input) interpretLeniently() *loader {
 	}
 }
 
-// interpret checks the input. refused has the dispensable sources to do without.
+// interpret validates the input. skipped holds the ignorable sources to leave out.
 func (in *input) interpret(skipped map[string]bool) *loader {
 	l := &loader{
 		Loaded: &Loaded{
@@ -220,7 +227,7 @@ func (in *input) read() error {
 	return errors.Join(fileErr, envErr, setsErr)
 }
 
-// warnOfRepeats names the settings that a later one of the command line replaces.
+// warnOfRepeats warns about settings that a later --set on the command line overrides.
 func (in *input) warnOfRepeats(sets []setting) {
 	for i, s := range sets {
 		if slices.ContainsFunc(sets[i+1:], func(later setting) bool { return later.name == s.name && later.value != s.value }) {
@@ -373,7 +380,8 @@ func didYouMean(suggest string) string {
 	return "; did you mean " + suggest + "?"
 }
 
-// parseBroker makes the typed settings from the valid ones; nil if they cannot be used together.
+// parseBroker builds the typed configuration from the valid settings. It returns nil if they cannot
+// be used together.
 func (l *loader) parseBroker() *config.Broker {
 	b, warnings, err := config.ParseBroker(l.Static)
 	for _, w := range warnings {
@@ -415,8 +423,8 @@ func (l *loader) addHostDefaults(b *config.Broker) {
 	l.Broker = b
 }
 
-// clusterID returns the given cluster id in canonical form. Kafka takes any text, so an invalid id that was meant for
-// Kafka's images is left out with a warning instead of being refused.
+// clusterID returns the given cluster id in canonical form. Kafka accepts any text, so an invalid
+// id that was meant for Kafka's images is ignored with a warning instead of being rejected.
 func (l *loader) clusterID() string {
 	const option = "karst.cluster.id"
 	given, source := l.Static[option], l.Sources[option]

@@ -309,7 +309,7 @@ func TestLoadConfigErrors(t *testing.T) {
 	}
 }
 
-// What is printed is a file that means the same, without the secrets.
+// The printed configuration is a properties file with the same meaning, without the secrets.
 func TestPrintedConfigRoundTrips(t *testing.T) {
 	l := load(t, Options{
 		Flags: map[string]string{"listeners": "127.0.0.1:0", "karst.data": `C:\karst data`},

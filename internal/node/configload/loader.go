@@ -18,7 +18,7 @@ type input struct {
 	host *Host
 
 	image       string // imagePlain or imageCompat; empty outside of an image
-	mountedFile bool   // o.File is one of imageConfigFiles, and nobody named it
+	mountedFile bool   // o.File is one of imageConfigFiles, and was not given explicitly
 
 	settings []setting // of all sources, in rising order of precedence
 	env      environment
@@ -27,13 +27,13 @@ type input struct {
 }
 
 // loader holds the state of one interpretation of the input. It collects all problems, so that the
-// operator can correct them all at once.
+// operator can correct them in one go.
 type loader struct {
 	*Loaded
 	*input
 	raw map[string]setting // all sources merged, and the settings derived from them
 
-	skipped          map[string]bool   // the dispensable sources that an earlier attempt has refused
+	skipped          map[string]bool   // the ignorable sources that an earlier attempt has rejected
 	kafkaDifferences []config.Outdated // where Kafka's value is not used, because it may be less safe
 
 	existing   bool     // the data directory holds a broker already
@@ -42,7 +42,7 @@ type loader struct {
 
 	used        map[string]bool   // settings that take effect through derived ones
 	rejected    map[string]string // the reason, by setting
-	errSettings []setting         // what the errors are about
+	errSettings []setting         // the settings that the errors are about
 	errs        []error
 	secretTexts []string // see secrets.go
 }
@@ -177,8 +177,8 @@ func (l *loader) warn(text string, names ...string) {
 	l.Warnings = append(l.Warnings, Warning{Names: names, Text: text})
 }
 
-// reject records an error about the named settings, which stops the start. The error also says
-// where the first of those settings with a known source was set.
+// reject records an error about the named settings, which fails startup. The error also shows where
+// the first of those settings with a known source was set.
 func (l *loader) reject(err error, names ...string) {
 	for _, name := range names {
 		l.errSettings = append(l.errSettings, l.raw[name])
@@ -194,9 +194,9 @@ func (l *loader) rejectWith(text string, names ...string) {
 	l.reject(errors.New(Warning{Names: names, Text: text}.String()), names...)
 }
 
-// rejectIfNewBroker rejects settings, but only at a broker's first start. A broker that has data,
+// rejectIfNewBroker rejects settings, but only at a broker's first startup. A broker that has data,
 // or that a program embeds, may have run with these settings under an earlier version; an upgrade
-// must not stop it, so it gets a warning. A dispensable source is dropped at every start.
+// must not stop it, so it gets a warning. An ignorable source is dropped at every startup.
 func (l *loader) rejectIfNewBroker(text string, names ...string) {
 	if slices.ContainsFunc(names, l.isIgnorable) || !l.existing && !l.o.Embedded {
 		l.rejectWith(text, names...)

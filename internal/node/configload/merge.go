@@ -12,8 +12,9 @@ import (
 
 // A setting can be given several times: in several sources, and under several names, such as
 // log.retention.ms and log.retention.hours. Kafka's images write their variables into one file, so
-// a later source replaces only the same name, and then the finest unit wins. Karst's own sources
-// replace all names. So does a KAFKA_ variable if Kafka's choice may weaken a protection.
+// a later source overrides only the same name, and then the name with the finest unit wins. Karst's
+// own sources override all names of a setting. So does a KAFKA_ variable, if Kafka's rule could
+// weaken security or durability.
 
 // layer is a kind of source, in rising order of precedence.
 type layer int8
@@ -26,7 +27,7 @@ const (
 	inFlag
 )
 
-// merge fills l.raw, without the sources that an earlier attempt has refused.
+// merge fills l.raw, without the sources that an earlier attempt has rejected.
 func (l *loader) merge() {
 	for _, s := range l.settings {
 		if s.ignorable && l.skipped[s.source] {
@@ -43,7 +44,7 @@ func (l *loader) merge() {
 	}
 }
 
-// candidates groups the settings by option, without the dispensable ones that were refused.
+// candidates groups the settings by option, without the ignorable ones that were rejected.
 func (in *input) candidates(skipped map[string]bool) map[string][]setting {
 	candidates := map[string][]setting{}
 	for _, s := range in.settings {
@@ -55,7 +56,7 @@ func (in *input) candidates(skipped map[string]bool) map[string][]setting {
 	return candidates
 }
 
-// choose returns the settings that stay of the rivals for one option. The first one counts.
+// choose returns the candidates for one option that are not overridden. The first one takes effect.
 func (l *loader) choose(candidates []setting) []setting {
 	literals, kafkas := applyKarstPrecedence(candidates), l.readAsKafka(candidates)
 	literal, kafka := literals[0], kafkas[0]
@@ -81,13 +82,13 @@ func (l *loader) choose(candidates []setting) []setting {
 	return literals
 }
 
-// applyKarstPrecedence is survivors by the rules of Karst's own sources.
+// applyKarstPrecedence is applyPrecedence with the rules of Karst's own sources.
 func applyKarstPrecedence(candidates []setting) []setting {
 	return applyPrecedence(candidates, func(setting) bool { return true })
 }
 
-// applyPrecedence returns the last setting of each name, the finest unit first. A setting also removes
-// the other names of earlier layers, if exclusive is true of either.
+// applyPrecedence returns the last setting of each name, the finest unit first. A setting also
+// overrides the other names in earlier layers, if exclusive is true of either setting.
 func applyPrecedence(candidates []setting, exclusive func(setting) bool) (left []setting) {
 	for _, s := range candidates {
 		left = append(slices.DeleteFunc(left, func(earlier setting) bool {
@@ -99,8 +100,8 @@ func applyPrecedence(candidates []setting, exclusive func(setting) bool) (left [
 	return left
 }
 
-// readAsKafka is survivors by the rules of the image for which the variables were written. If that
-// is not known, all variables count, and of two retentions the longer.
+// readAsKafka is applyPrecedence with the rules of the image for which the variables were written.
+// If the image is not known, all variables count, and the longer of two retention values wins.
 func (in *input) readAsKafka(candidates []setting) []setting {
 	left := in.readAs(in.dialect, candidates)
 	if in.dialect == anyImage && isRetention(left[0].name) {
@@ -123,7 +124,7 @@ func (in *input) readAs(d dialect, candidates []setting) []setting {
 	if len(known) == 0 {
 		known = candidates
 	}
-	// Kafka does not start with two different ids, so there is no meaning to follow.
+	// Kafka does not start with two different ids, so there is no behaviour to imitate.
 	left := applyPrecedence(known, func(s setting) bool { return !in.isKafkaSource(s) || s.name == "node.id" })
 	for i := range left {
 		left[i].value, _ = left[i].valueViaImage()
@@ -131,7 +132,7 @@ func (in *input) readAs(d dialect, candidates []setting) []setting {
 	return left
 }
 
-// isKafkaSource reports whether Kafka has the setting's source too.
+// isKafkaSource reports whether Kafka also reads the setting's source.
 func (in *input) isKafkaSource(s setting) bool {
 	return s.layer <= inKafkaVariable || s.layer == inSet && in.o.KafkaCompat
 }
@@ -158,7 +159,7 @@ func hasAny(name string, parts ...string) bool {
 
 func isRetention(name string) bool { return hasAny(name, "retention.") && !hasAny(name, ".check.") }
 
-// isSecurity reports whether an option is about encryption, logins or ACLs.
+// isSecurity reports whether an option is about encryption, authentication or ACLs.
 func isSecurity(name string) bool {
 	return hasAny(name, "ssl.", ".tls", ".key", ".sse", "sasl.", "password", "users", "listener", "security.",
 		"reauth", ".oidc.", "token.", "principal.", "authorizer.", ".acl.", "config.providers")
@@ -186,8 +187,9 @@ func isSafer(a, b setting) bool {
 	return strings.HasSuffix(a.name, "ssl.client.auth") && a.normalized() == "required"
 }
 
-// warnOverridden says which of two spellings counts. It is no surprise that a variable replaces the
-// same name in a file, or that Karst's own sources replace Kafka's.
+// warnOverridden warns when one spelling of a setting overrides another that has a different value.
+// It is silent in the expected cases: a variable overrides the same name in a file, or Karst's own
+// sources override Kafka's.
 func (l *loader) warnOverridden(winner setting, candidates []setting) {
 	if slices.ContainsFunc(l.kafkaDifferences, func(o config.Outdated) bool { return o.Name == winner.name }) {
 		return
@@ -212,7 +214,7 @@ func namesOf(name string) []string {
 	return []string{name}
 }
 
-// normalized returns a text that is the same for rivals with the same effect.
+// normalized returns the value in a form that is the same for all candidates with the same effect.
 func (s setting) normalized() string {
 	o, _ := config.Lookup(config.ScopeBroker, s.name)
 	value, err := o.Canonical(s.value)

@@ -14,10 +14,10 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// Earlier releases misread some values and ran with the wrong meaning. Such a value stops a start
-// that founds a new cluster. Every other start keeps the old meaning and warns. That includes a
-// broker that joins a cluster, because it must behave like the members, which may have the same
-// configuration file.
+// Earlier releases misread some values and ran with the wrong meaning. Such a value is rejected if
+// the broker is about to form a new cluster. Otherwise the broker keeps the old meaning and warns.
+// That includes a broker that joins a cluster, because it must behave like the members, which may
+// have the same configuration file.
 
 // misreadChecker collects, during one run of Load, the values that earlier releases misread.
 type misreadChecker struct {
@@ -25,7 +25,7 @@ type misreadChecker struct {
 	kept []config.Outdated
 }
 
-// reportMisreadValue refuses or reports one value that an earlier release misread.
+// reportMisreadValue rejects or warns about one value that an earlier release misread.
 func (l *misreadChecker) reportMisreadValue(o config.Outdated) {
 	founds := l.isFirstStartup() && !l.mayJoin()
 	if l.isIgnorable(o.Name) || founds {
@@ -44,7 +44,7 @@ func (l *misreadChecker) isFirstStartup() bool { return !l.existing && !l.o.Embe
 func (l *misreadChecker) mayJoin() bool { return l.has("karst.join") && !l.isTrue("karst.bootstrap") }
 
 // noteOutdated passes the values that earlier releases misread on to the node. Only the node learns
-// whether it forms a new cluster, and so whether to refuse those values.
+// whether it forms a new cluster, and so whether to reject those values.
 func (l *misreadChecker) noteOutdated(b *config.Broker) {
 	b.Outdated = slices.Concat(l.kept, l.kafkaDifferences)
 	if l.isFirstStartup() {
@@ -88,13 +88,13 @@ func (l *misreadChecker) checkKafkaDifferences(b *config.Broker) {
 }
 
 var (
-	// A bare $NAME is missing, because passwords look like that.
+	// A bare $NAME is not matched, because passwords can look like that.
 	unfilledTemplate  = lazyregexp.New(`\$\{[A-Za-z_][\w.]*\}|\$\([A-Za-z_]\w*\)|^\s*\{\{.+\}\}\s*$`)
 	quotedOrCommented = lazyregexp.New(`^("[^"]*"|'[^']*')\s*$|\s#\s`)
 )
 
-// checkSecret looks for slips in a secret, and for the characters at which Java's reading of it
-// differs from Karst's.
+// checkSecret looks for common mistakes in a secret, and for the characters that Java reads
+// differently from Karst.
 func (l *misreadChecker) checkSecret(s setting) {
 	const escape = `write each non-ASCII character as \uXXXX`
 	switch {
@@ -132,7 +132,7 @@ func (l *misreadChecker) checkSecret(s setting) {
 // those of a managed service do. Otherwise the problem would only show when the first topic is
 // created.
 func (l *loader) checkReplication(b *config.Broker) {
-	_, member, _ := bootstrap.Load(l.host.files, b.Data) // the start reports a damaged record
+	_, member, _ := bootstrap.Load(l.host.files, b.Data) // startup reports a corrupt record
 	if member || l.has("karst.join") && b.Cluster.BootstrapExpect == 0 || l.existing && b.Cluster.Enabled {
 		return // the number of brokers is not known here
 	}

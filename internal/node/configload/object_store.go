@@ -26,8 +26,8 @@ var pluginOptions = [...]struct{ plugin, own string }{
 // switch for tiering from karst.store. It returns the marker file that must record that the store
 // was derived.
 //
-// Earlier releases ignored those settings, and an upgrade must not start to use a bucket. So a
-// broker that has data derives its store only if it did at its first start.
+// Earlier releases ignored those settings, and an upgrade must not begin to use a bucket. So a
+// broker that has data derives its store only if it did so at its first startup.
 func (l *misreadChecker) translateStore() (marker string) {
 	if !l.has(storeOption) && l.isTrue(tieringOption) {
 		marker = filepath.Join(l.dataDir(), "store-from-rsm-config")

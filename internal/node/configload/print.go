@@ -10,8 +10,9 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// Print writes the configuration in force as a properties file. Given and derived settings come first, each with its
-// source. The defaults follow as comments, since setting some of them would change their meaning. Secrets are masked.
+// Print writes the effective configuration as a properties file. Given and derived settings come
+// first, each with its source. The defaults follow as comments, since setting some of them would
+// change their meaning. Secrets are masked.
 func (l *Loaded) Print(w io.Writer) error {
 	var set, defaults strings.Builder
 	resolved := l.resolvedLocations()

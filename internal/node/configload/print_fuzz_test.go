@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/internal/util/properties"
 )
 
-// Whatever a file holds, what was read is read again from what Print writes.
+// For any file, parsing the output of Print gives the same values again.
 func FuzzProperties(f *testing.F) {
 	f.Add("a=\\u00e4 \\t\\\\ b\nc : d")
 	f.Add("a=\\uD83D\\")

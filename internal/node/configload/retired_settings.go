@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// retiredNames are accepted in files although current Kafka lacks them: settings for ZooKeeper, other distributions and the
-// JVM. A name that ends in '.' stands for all that begin with it.
+// retiredNames are accepted in files although current Kafka does not have them: settings for
+// ZooKeeper, other distributions and the JVM. A name that ends in '.' matches every name with that
+// prefix.
 var retiredNames = []struct{ name, reason string }{
 	{"zookeeper.", "Karst does not use ZooKeeper"},
 	{"kafka.zookeeper.", "Karst does not use ZooKeeper"},
@@ -53,7 +54,7 @@ var retiredNames = []struct{ name, reason string }{
 	{"ssl.engine.factory.", "plug-ins are not supported"},
 }
 
-// retiredReason says why a setting that Kafka's brokers once had is accepted without effect.
+// retiredReason returns why a setting that Kafka's brokers once had is accepted without effect.
 func retiredReason(name string) (reason string, ok bool) {
 	for _, r := range retiredNames {
 		if name == r.name || strings.HasSuffix(r.name, ".") && strings.HasPrefix(name, r.name) {

@@ -139,16 +139,16 @@ func isSettingName(name string) bool {
 }
 
 // isKeyOfStoredData reports whether stored data depends on the exact bytes of a secret. Earlier
-// releases took a byte order mark for a part of it, so it must stay one: tokens and the sealed
-// passwords of mirrors would otherwise stop working.
+// releases treated a byte order mark as part of such a secret, so it must remain part of it:
+// delegation tokens and the encrypted passwords of mirrors would otherwise stop working.
 func isKeyOfStoredData(option string) bool {
 	return option == "delegation.token.secret.key" || option == "karst.mirror.key"
 }
 
 func hasByteOrderMark(text string) bool { return textfile.HasByteOrderMark([]byte(text)) }
 
-// valueOfFile returns the value in a file that holds nothing else, as any editor saves it. A file
-// that is no text keeps its bytes.
+// valueOfFile returns the value in a file that holds nothing else, in any common text encoding and
+// without trailing line breaks. A file that is not text is not decoded.
 func valueOfFile(option string, content []byte) string {
 	if text, err := textfile.Decode(content); err == nil && !isKeyOfStoredData(option) {
 		content = text

@@ -17,7 +17,7 @@ type mount struct {
 	inMemory bool
 }
 
-// mounts are those of this process, by their points.
+// mounts are the mounts of this process, by mount point.
 type mounts map[string]mount
 
 var (
@@ -54,7 +54,8 @@ func (all mounts) isForData(dir string) bool {
 	return !slices.Contains([]string{"/", "/tmp", "/var/lib"}, all.of(dir).point)
 }
 
-// whyEphemeral says why a new container will not have what is on this mount, or returns "".
+// whyEphemeral returns why the data on this mount will not survive the container's replacement, or
+// "".
 func (m mount) whyEphemeral() string {
 	switch {
 	case m.point == "/":
@@ -109,7 +110,7 @@ func (l *loader) checkVolumes(b *config.Broker) {
 // realPath returns the absolute path of a directory without symbolic links. The directory need not
 // exist yet.
 func realPath(dir string) string {
-	dir, _ = filepath.Abs(dir) // without a working directory, the start fails anyway
+	dir, _ = filepath.Abs(dir) // without a working directory, startup fails anyway
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
 		return resolved
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// FileName is the history's file in the data directory. That directory is often a log directory
-// too, where Kafka ignores files, but takes a directory for a partition.
+// FileName is the event history's file in the data directory. That directory is often a log
+// directory too, in which Kafka ignores files but treats every subdirectory as a partition.
 const FileName = "karst.events"
 
 const (
@@ -25,7 +25,8 @@ const (
 	expiryInterval = 12 * time.Hour
 )
 
-// file is the end of the history's file. It is open only while it has unsynced lines.
+// file is the append position in the event history's file. The file is open only while it has
+// unsynced lines.
 type file struct {
 	open vfs.File
 	size int64
@@ -33,8 +34,8 @@ type file struct {
 
 func (l *Log) path() string { return filepath.Join(l.o.Dir, FileName) }
 
-// Run writes each event at once, so that it survives a kill, and syncs it soon after. It returns
-// no error, because a broker must go on without its history.
+// Run writes each event immediately, so that it survives a killed process, and syncs it soon after.
+// It returns no error, because a broker must keep running without its event history.
 func (l *Log) Run(ctx context.Context) error {
 	expiry := time.NewTicker(expiryInterval)
 	defer expiry.Stop()
@@ -60,7 +61,7 @@ func (l *Log) Run(ctx context.Context) error {
 		}
 		err = cmp.Or(syncErr, l.write())
 	}
-	_, _ = l.write(), l.sync() // nobody is left to be told
+	_, _ = l.write(), l.sync() // errors can no longer be reported
 	return nil
 }
 
@@ -71,7 +72,8 @@ func (l *Log) expire() {
 	l.mu.rewrite = l.mu.expire(oldest, now) || l.mu.rewrite
 }
 
-// load reads the file, unless it has been read. Its events go before those appended meanwhile.
+// load reads the file, unless it has been read. The stored events are placed before those that were
+// appended in the meantime.
 func (l *Log) load() error {
 	if l.mu.loaded { // only this function sets it
 		return nil
@@ -123,8 +125,8 @@ func (l *Log) write() (err error) {
 	return err
 }
 
-// extend appends lines. After a failure, the same lines are written to the same place again, which
-// needs no more room on a full disk than they take.
+// extend appends lines. After a failure, the same lines are written to the same position again, so
+// that retries use no additional space on a full disk.
 func (l *Log) extend(b []byte) error {
 	if l.file.open == nil {
 		f, err := l.o.FS.OpenFile(l.path(), os.O_WRONLY, 0)
@@ -142,18 +144,18 @@ func (l *Log) extend(b []byte) error {
 
 func (l *Log) replace(b []byte) error {
 	if l.file.open != nil {
-		_ = l.file.open.Close() // b has all its lines
+		_ = l.file.open.Close() // b contains all its lines
 	}
 	l.file = file{size: int64(len(b))}
 	err := vfs.WriteAtomic(l.o.FS, l.path(), b)
 	if err != nil {
-		_ = l.o.FS.Remove(l.path() + ".tmp") // it must not hold the last room of a full disk
+		_ = l.o.FS.Remove(l.path() + ".tmp") // it must not use up the last free space
 	}
 	return err
 }
 
 // sync makes the appended lines durable. A failed sync may have dropped them, so the file is then
-// written anew.
+// rewritten.
 func (l *Log) sync() error {
 	if l.file.open == nil {
 		return nil

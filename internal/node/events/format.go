@@ -23,14 +23,14 @@ type entry struct {
 	size  int           // of its line
 }
 
-// state says what a log lacks.
+// state records which time ranges are missing from a log.
 type state struct {
 	Begins       time.Time `json:"begins"`
-	EvictedUntil time.Time `json:"thinned,omitzero"` // of the newest event that was dropped for room
-	CorruptUntil time.Time `json:"damaged,omitzero"` // events before this time were lost to damage
+	EvictedUntil time.Time `json:"thinned,omitzero"` // time of the newest evicted event
+	CorruptUntil time.Time `json:"damaged,omitzero"` // events before this time were lost to corruption
 }
 
-// gaps lists what is lacking after since.
+// gaps lists the parts of the history after since that are missing.
 func (s state) gaps(broker int32, since time.Time) (gaps []kctlmsg.EventGap) {
 	for reason, until := range map[kctlmsg.GapReason]time.Time{
 		kctlmsg.GapBeginsLater: s.Begins, kctlmsg.GapSizeLimit: s.EvictedUntil, kctlmsg.GapCorrupt: s.CorruptUntil,
@@ -52,12 +52,12 @@ type contents struct {
 func checksum(body []byte) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE(body)) }
 
 func appendLine(b []byte, l line) []byte {
-	body, _ := json.Marshal(l) // fails only after the year 9999; the line then counts as damaged
+	body, _ := json.Marshal(l) // fails only after the year 9999; the line then counts as corrupt
 	return fmt.Appendf(b, "%s %s\n", checksum(body), body)
 }
 
 // decode reads all lines that are intact, and reports whether more can be appended to the file. An
-// unfinished last line is what a crash leaves, and does not count as damage.
+// incomplete last line is the normal result of a crash, and does not count as corruption.
 func decode(b []byte, now time.Time) (s state, entries []*entry, intact bool) {
 	intact = true
 	afterCorruption := false

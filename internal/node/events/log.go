@@ -1,8 +1,9 @@
-// Package events keeps the cluster's history: the beginnings and ends of findings, the changes
-// that users have ordered, and the starts and stops of brokers.
+// Package events keeps the cluster's event history: the start and end of each finding, the changes
+// that users have requested, and the startups and shutdowns of brokers.
 //
 // Each broker has a Log of the events that it has seen itself, and a Reader merges the logs of all
-// brokers. The history is no topic, because it is needed most when the cluster has no quorum.
+// brokers. The history is not stored in a topic, because it is needed most when the cluster has no
+// quorum.
 package events
 
 import (
@@ -34,14 +35,14 @@ type Options struct {
 	Dir      string // the data directory
 	Broker   int32
 	Wall     func() time.Time
-	Cutoff   func(term time.Duration) time.Time // the time since which the cluster has run for term
+	Cutoff   func(term time.Duration) time.Time // the time that was term ago, excluding downtime
 	Failures *taskhealth.Tracker
-	// NoFindings says that the broker does not examine the cluster, even as its controller.
+	// NoFindings indicates that the broker runs no periodic health checks, even as the controller.
 	NoFindings bool
 }
 
-// Log is one broker's part of the history. All of it is in memory, and Run keeps the file up to
-// date. So neither writers nor readers wait for the disk.
+// Log is one broker's part of the event history. All of it is in memory, and Run keeps the file up
+// to date, so neither appends nor queries wait for the disk.
 type Log struct {
 	o    Options
 	wake chan struct{}
@@ -52,7 +53,7 @@ type Log struct {
 		contents
 		loaded  bool // the file has been read; until then it must not be written
 		saved   int  // how many of the entries have been handed to the file
-		rewrite bool // the file has something else than the first of the entries
+		rewrite bool // the file is not a prefix of the entries
 	}
 }
 
@@ -64,7 +65,8 @@ func Open(o Options) *Log {
 	return l
 }
 
-// Append adds an event. It sets the Broker, fills an empty ID and Time, and cuts long texts.
+// Append adds an event. It sets the Broker, fills in an empty ID and Time, and truncates long
+// texts.
 func (l *Log) Append(e kctlmsg.Event) {
 	if e.ID == "" {
 		e.ID = strings.ToLower(rand.Text()[:16])
@@ -90,8 +92,8 @@ func (l *Log) Append(e kctlmsg.Event) {
 	timeutil.Wake(l.wake)
 }
 
-// IsMissingRun reports whether the log has starts or stops of the broker, but none of the run with
-// whose id their IDs begin.
+// IsMissingRun reports whether the log has startup or shutdown events of the broker, but none of
+// the incarnation id. The IDs of such events begin with their incarnation.
 func (l *Log) IsMissingRun(id string) (missing bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -116,7 +118,7 @@ func (l *Log) Recent(name string, since time.Time) (found []kctlmsg.Event) {
 	return found
 }
 
-// add needs the lock.
+// add appends entries, and evicts old ones if the log is too large. The caller holds the lock.
 func (l *Log) add(entries ...*entry) {
 	l.mu.entries = append(l.mu.entries, entries...)
 	if l.mu.bytes += sizeOf(entries); l.mu.bytes > maxBytes {
@@ -125,10 +127,12 @@ func (l *Log) add(entries ...*entry) {
 	}
 }
 
-// normalizeTime returns a time as it is after a way through the file or to another broker.
+// normalizeTime gives a time the zone and precision that it has after being stored or sent to
+// another broker.
 func normalizeTime(t time.Time) time.Time { return t.UTC().Truncate(time.Microsecond) }
 
-// truncate returns a copy, because the text may point into the buffer of a request.
+// truncate shortens s to limit bytes. It always returns a copy, because s may point into the buffer
+// of a request.
 func truncate(s string, limit int) string {
 	if len(s) > limit {
 		return strings.ToValidUTF8(s[:limit], "") + "…"
@@ -136,7 +140,7 @@ func truncate(s string, limit int) string {
 	return strings.Clone(strings.ToValidUTF8(s, "\uFFFD"))
 }
 
-// page returns this broker's answer to a query.
+// page returns this broker's page of results for a query.
 func (l *Log) page(q kctlmsg.EventQuery) (page kctlmsg.Events) {
 	l.mu.Lock()
 	entries, state, loaded := slices.Clone(l.mu.entries), l.mu.state, l.mu.loaded
@@ -161,7 +165,7 @@ func (l *Log) page(q kctlmsg.EventQuery) (page kctlmsg.Events) {
 	return page
 }
 
-// FromFinding returns the event of a finding's beginning or end.
+// FromFinding returns the event that records the start or the end of a finding.
 func FromFinding(kind kctlmsg.EventKind, id string, at time.Time, f health.Finding) kctlmsg.Event {
 	return f.ToEvent(kctlmsg.Event{ID: id, Kind: kind, Time: at})
 }

@@ -24,7 +24,7 @@ type logFixture struct {
 	log   *Log
 	mem   *vfs.Mem
 	disk  *vfs.Faulty
-	shift time.Duration // of the clock, from the next start on
+	shift time.Duration // added to the clock after the next restart
 	stop  func()
 }
 
@@ -76,7 +76,8 @@ func (r *logFixture) setFile(b []byte) {
 	r.restart()
 }
 
-// expect checks what a start would find after a kill, and the gaps besides that of the beginning.
+// expect checks the events that a restart would find after a kill, and the gaps other than the one
+// at the start of the history.
 func (r *logFixture) expect(texts string, gaps ...kctlmsg.GapReason) {
 	r.Helper()
 	synctest.Wait()

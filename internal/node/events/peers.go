@@ -14,15 +14,16 @@ import (
 
 const (
 	peerTimeout = 2 * time.Second
-	// fencedTimeout is shorter, because such a broker may be gone for days, and the console asks often.
+	// fencedTimeout applies to a fenced broker. It is shorter, because such a broker may be down
+	// for days, and the console queries often.
 	fencedTimeout = 400 * time.Millisecond
-	// timeoutBackoff is how long a broker is not asked again after a timeout. Otherwise each page of a
-	// long history would wait for it.
+	// timeoutBackoff is how long a broker is not queried again after a timeout. Otherwise each page
+	// of a long history would wait for it.
 	timeoutBackoff = 5 * time.Second
 	maxSkew        = time.Minute
 )
 
-// recentTimeouts remembers when brokers have last let a call time out.
+// recentTimeouts records when a call to each broker last timed out.
 type recentTimeouts struct{ at sync.Map }
 
 func (s *recentTimeouts) add(id metadata.BrokerID) { s.at.Store(id, time.Now()) }
@@ -32,7 +33,7 @@ func (s *recentTimeouts) has(id metadata.BrokerID) bool {
 	return ok && time.Since(at.(time.Time)) < timeoutBackoff
 }
 
-// queryPeer returns another broker's answer to a query, or else a gap.
+// queryPeer returns another broker's response to a query, or a gap if there is none.
 func (r *Reader) queryPeer(ctx context.Context, b *metadata.Broker, q kctlmsg.EventQuery) kctlmsg.Events {
 	id, timeout := b.ID, peerTimeout
 	if b.Fenced {

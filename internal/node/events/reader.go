@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Reader merges the parts of all brokers. It asks each of them directly, and so needs no quorum.
+// Reader merges the event logs of all brokers. It queries each of them directly, and so needs no
+// quorum.
 type Reader struct {
 	Log     *Log
 	Brokers func() []*metadata.Broker // the registered ones, as far as this broker knows
@@ -20,7 +21,7 @@ type Reader struct {
 	timedOut recentTimeouts
 }
 
-// Read answers a query with what a reader may see.
+// Read returns the events that match a query, redacted to what reader may see.
 func (r *Reader) Read(ctx context.Context, q kctlmsg.EventQuery, reader health.AuthorizeFunc) kctlmsg.Events {
 	others := slices.DeleteFunc(slices.Clone(r.Brokers()), func(b *metadata.Broker) bool {
 		return int32(b.ID) == r.Log.o.Broker
@@ -29,7 +30,7 @@ func (r *Reader) Read(ctx context.Context, q kctlmsg.EventQuery, reader health.A
 	tasks.Each(len(others), len(others), func(i int) { parts[i] = r.queryPeer(ctx, others[i], q) })
 	parts = append(parts, r.Log.page(q))
 	page := kctlmsg.MergeEvents(parts...)
-	for _, p := range parts { // below the end of any broker's page, that broker's events would be lacking
+	for _, p := range parts { // past the end of a broker's page, its events would be missing
 		if p.Next != nil && (page.Next == nil || p.Next.Compare(*page.Next) > 0) {
 			page.Next = p.Next
 		}

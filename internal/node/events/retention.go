@@ -7,11 +7,12 @@ import (
 	"time"
 )
 
-// minShare is the least room that is worth giving to a source of events.
+// minShare is the smallest number of bytes that is worth allotting to one source of events.
 const minShare = 8 << 10
 
-// expire drops the events from before oldest, and reports whether there were any. An event that lies
-// in the future was dated by a wrong clock, and goes with the first that was added after it.
+// expire drops the events from before oldest, and reports whether there were any. An event with a
+// time in the future was dated by a wrong clock, and is dropped as soon as an event that was added
+// after it expires.
 func (c *contents) expire(oldest, now time.Time) bool {
 	gone := map[*entry]bool{}
 	for _, e := range slices.Backward(c.entries) {
@@ -27,8 +28,8 @@ func (c *contents) expire(oldest, now time.Time) bool {
 	return true
 }
 
-// evict drops events until the rest fits into room. The oldest events of the busiest sources go, so
-// that a flood pushes out only its own kind.
+// evict drops events until the rest fit into room bytes. It drops the oldest events of the busiest
+// sources, so that a flood evicts only events of its own source.
 func (c *contents) evict(room int) {
 	kept := map[*entry]bool{}
 	c.bytes = shareFairly(c.entries, room, 0, kept)
@@ -40,8 +41,9 @@ func (c *contents) evict(room int) {
 	})
 }
 
-// source says where an event comes from, from the coarsest to the finest. The name and the subject
-// are part of it because all clients of a cluster without logins are one user.
+// source identifies where an event comes from, from the coarsest attribute to the finest. It
+// includes the name and the subject, because all clients of a cluster without authentication are
+// the same user.
 type source [4]string
 
 func (e *entry) source() source {
@@ -51,8 +53,8 @@ func (e *entry) source() source {
 	return source{string(e.Event.Kind), e.Event.User, e.Event.Name, e.Event.Subject}
 }
 
-// shareFairly divides room equally among the sources that differ at depth, and gives what one does not
-// need to the others. It marks the entries that fit, and returns their size.
+// shareFairly divides room equally among the sources that differ at depth, and gives what one does
+// not need to the others. It marks the entries that fit, and returns their size.
 func shareFairly(entries []*entry, room, depth int, kept map[*entry]bool) (used int) {
 	if depth == len(source{}) {
 		return keepNewest(entries, room, kept)
@@ -62,7 +64,7 @@ func shareFairly(entries []*entry, room, depth int, kept map[*entry]bool) (used 
 		key := e.source()[depth]
 		groups[key], sizes[key] = append(groups[key], e), sizes[key]+e.size
 	}
-	if len(groups)*minShare > room { // too many to tell apart
+	if len(groups)*minShare > room { // too many sources for a share each
 		return shareFairly(entries, room, depth+1, kept)
 	}
 	smallestFirst := slices.SortedFunc(maps.Keys(groups), func(a, b string) int {

@@ -42,7 +42,8 @@ func (s *Service) Describe() *kctlmsg.ExpiryStatus {
 	return a
 }
 
-// warnings returns the lines for the broker's log. Each stays the same while its cause lasts.
+// warnings returns the lines for the broker's log. The text of each stays the same while its cause
+// lasts, so it is logged only once.
 func warnings(a *kctlmsg.ExpiryStatus) (lines []string) {
 	switch {
 	case a.ClockJumpMs == 0 || a.AwaitingPeers:

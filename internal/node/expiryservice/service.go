@@ -1,5 +1,9 @@
-// Package expiryservice runs package expiry on a broker: it exchanges defaults and clocks with the other
-// brokers, and stores what it has learnt.
+// Package expiryservice runs the state machine of package expiry on a broker, so that one broker's
+// wrong clock or different retention defaults cannot delete data early.
+//
+// A Service exchanges clocks and static defaults with the other brokers in periodic rounds, and
+// stores the result in the data directory. The rest of the broker reads from it the time for
+// retention and expiry, and the defaults that are in effect.
 package expiryservice
 
 import (
@@ -20,7 +24,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// The pause between two rounds of calls is shorter until the state is settled.
+// The interval between two rounds of calls is shorter until the state is ready.
 const roundInterval, startupInterval = 2 * time.Second, 50 * time.Millisecond
 
 // Options configures a Service.
@@ -33,7 +37,7 @@ type Options struct {
 	Wall, Uptime func() time.Time
 	Image        func() *metadata.Image
 	Cluster      func() expiry.Cluster
-	// Link must not send a call to a broker that does not know it.
+	// Link must not send a call to a broker that does not support it.
 	Link wire.Caller
 	// Changed is called from Run after the settings in Defaults have changed. Reported is called after
 	// any change of Defaults, which includes a broker's restart with the same settings.
@@ -42,11 +46,12 @@ type Options struct {
 	Logger            *slog.Logger
 }
 
-// Service is the broker's one clock for deletions, and its source of the other brokers' defaults.
+// Service provides the broker's only clock for time-based deletion, and the other brokers'
+// defaults.
 type Service struct {
 	o             Options
 	call, publish chan struct{} // capacity 1
-	ready         chan struct{} // closed once settled defaults are in force
+	ready         chan struct{} // closed once the state is ready and its defaults are in effect
 	defaults      atomic.Pointer[expiry.Defaults]
 	skewed        atomic.Pointer[map[metadata.BrokerID]time.Duration]
 	checked       atomic.Pointer[checkedWall]
@@ -54,10 +59,11 @@ type Service struct {
 	mu      sync.Mutex
 	state   *expiry.State
 	brokers []*metadata.Broker // the registrations when the state last tracked the cluster
-	logged  []string           // the warnings that still hold
+	logged  []string           // the warnings that still apply
 }
 
-// checkedWall is the wall clock after the last round of calls.
+// checkedWall is a reading of the wall clock after the last round of calls, and whether it was
+// correct.
 type checkedWall struct {
 	wall, mono time.Time
 	correct    bool
@@ -72,20 +78,23 @@ func Open(o Options) *Service {
 	return s
 }
 
-// read drops the wall clock's monotonic part, which would hide its steps.
+// read reads the clocks. It strips the wall clock's monotonic reading, which would hide clock
+// jumps.
 func (s *Service) read() expiry.ClockReading {
 	return expiry.ClockReading{Wall: s.o.Wall().Round(0), Uptime: s.o.Uptime()}
 }
 
-// Now is expiry.State.Now.
+// Now returns the time on which time-based deletion is based; see expiry.State.Now.
 func (s *Service) Now() time.Time { return s.readClock((*expiry.State).Now) }
 
-// Cutoff is expiry.State.Cutoff.
+// Cutoff returns the time before which a timestamp is older than term, not counting the cluster's
+// downtime; see expiry.State.Cutoff.
 func (s *Service) Cutoff(term time.Duration) time.Time {
 	return s.readClock(func(state *expiry.State, now expiry.ClockReading) time.Time { return state.Cutoff(term, now) })
 }
 
-// Timestamp is expiry.State.Timestamp. It takes no lock while the wall clock is right.
+// Timestamp returns the time to store with anything that expires later; see expiry.State.Timestamp. It
+// takes no lock while the wall clock is correct.
 func (s *Service) Timestamp() time.Time {
 	if wall, c := s.o.Wall(), s.checked.Load(); c.correct && !c.hasStepped(wall) {
 		return wall
@@ -97,8 +106,8 @@ func (c *checkedWall) hasStepped(wall time.Time) bool {
 	return (wall.Sub(c.wall) - time.Since(c.mono)).Abs() > expiry.MaxSkew
 }
 
-// readClock reads one of the state's clocks. After a step of the wall clock, it has the others asked at
-// once whether theirs have stepped too.
+// readClock reads one of the state's clocks. After a jump of the wall clock, it immediately starts
+// a round of calls, to learn whether the other brokers' clocks have jumped too.
 func (s *Service) readClock(clock func(*expiry.State, expiry.ClockReading) time.Time) time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,10 +121,11 @@ func (s *Service) readClock(clock func(*expiry.State, expiry.ClockReading) time.
 // Defaults returns the other brokers' defaults. It takes no lock.
 func (s *Service) Defaults() expiry.Defaults { return *s.defaults.Load() }
 
-// WrongClocks is expiry.State.WrongClocks after the last round of calls.
+// WrongClocks returns the result of expiry.State.WrongClocks as of the last round of calls.
 func (s *Service) WrongClocks() map[metadata.BrokerID]time.Duration { return *s.skewed.Load() }
 
-// WaitReady returns when the state is settled, or ctx has ended.
+// WaitReady waits until this broker has heard from enough brokers to delete data, or until ctx
+// ends.
 func (s *Service) WaitReady(ctx context.Context) {
 	select {
 	case <-s.ready:
@@ -194,7 +204,7 @@ func (s *Service) track() expiry.Cluster {
 }
 
 // update calls f under the lock. It runs for every message, so it avoids work that grows with the
-// cluster: once the state is settled, it tracks the cluster only if a broker's registration has
+// cluster: once the state is ready, it tracks the cluster only if a broker's registration has
 // changed. Other changes, such as the loss of the controller, are tracked twice in each round.
 func (s *Service) update(f func(expiry.ClockReading)) {
 	s.mu.Lock()
@@ -209,8 +219,8 @@ func (s *Service) update(f func(expiry.ClockReading)) {
 	}
 }
 
-// runPublishing puts new defaults in force. It has a goroutine of its own, because that waits for
-// the replicas, and must not wait for a broker that does not answer.
+// runPublishing puts new defaults into effect. It has its own goroutine, because applying defaults
+// waits for the replicas, and must not be delayed by an unresponsive broker.
 func (s *Service) runPublishing(ctx context.Context, save chan struct{}) {
 	markReady := sync.OnceFunc(func() { close(s.ready) })
 	for {
@@ -236,7 +246,7 @@ func (s *Service) runPublishing(ctx context.Context, save chan struct{}) {
 	}
 }
 
-// PeerAPI answers the other brokers' calls.
+// PeerAPI returns the route that serves the other brokers' calls.
 func (s *Service) PeerAPI() protocol.API {
 	return wire.ExchangeExpiry.Route(func(c *protocol.Call, q *wire.PbAgree) { wire.ExchangeExpiry.Reply(c, s.respond(q)) })
 }

@@ -24,7 +24,7 @@ type cluster struct {
 	image    *metadata.Image
 	services map[metadata.BrokerID]*Service
 	starts   byte
-	bytes    atomic.Int64 // of all calls and answers
+	bytes    atomic.Int64 // of all requests and responses
 	lookups  atomic.Int64 // calls of Options.Cluster
 }
 
@@ -83,7 +83,7 @@ func (c *cluster) Call(_ context.Context, to metadata.BrokerID, req kmsg.Request
 	return resp, resp.ReadFrom(encoded)
 }
 
-// round lets every broker call every other, and returns what that cost.
+// round makes every broker call every other, and returns the cost.
 func (c *cluster) round() (bytes, lookups int64) {
 	c.bytes.Store(0)
 	c.lookups.Store(0)

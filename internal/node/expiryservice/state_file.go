@@ -19,8 +19,8 @@ const (
 	saveInterval = time.Minute
 )
 
-// load returns what the last run has stored. A run of Kafka or of an earlier release has stored
-// nothing, but its checkpoints show about when it ended.
+// load returns the state that the last run stored. Kafka and earlier releases store none, but their
+// checkpoint files show approximately when they stopped.
 func (s *Service) load() expiry.Message {
 	var stored, guessed expiry.Message
 	b, found, err := vfs.ReadFile(s.o.FS, filepath.Join(s.o.Dir, fileName))
@@ -43,7 +43,7 @@ func (s *Service) load() expiry.Message {
 	return guessed
 }
 
-// runSaves writes the file when wake finds it outdated, and once more when ctx ends.
+// runSaves writes the file on each wake-up at which it is out of date, and once more when ctx ends.
 func (s *Service) runSaves(ctx context.Context, wake <-chan struct{}) {
 	var saved expiry.Message
 	for ended := false; !ended; {
@@ -66,7 +66,8 @@ func (s *Service) runSaves(ctx context.Context, wake <-chan struct{}) {
 		if err == nil {
 			saved = m
 		}
-		// A full disk has its own finding, and an older file only makes the next start more careful.
+		// A full disk has its own finding, and an outdated file only makes the next startup more
+		// cautious.
 		s.o.Failures.Report(taskhealth.Task{Kind: taskhealth.Checkpoints, Name: fileName}, files.IgnoreDiskFull(err))
 	}
 }

@@ -1,9 +1,10 @@
-// Package findings keeps the result of a broker's last examination of its cluster: what
-// `kctl doctor` would find. The metrics, the console and the notifications all read that one
+// Package findings caches the result of a broker's last health check of its cluster, which is what
+// `kctl doctor` would report. The metrics, the console and the notifications all read that one
 // result, so a new finding reaches each of them.
 //
-// An examination asks every broker, and takes seconds if one is in trouble. So a reader gets the
-// last result, and orders the next. Without readers and without a timer, nothing runs.
+// A health check queries every broker, and takes seconds if one is unresponsive. So a caller gets
+// the last result, and triggers the next check in the background. Without callers and without a
+// timer, nothing runs.
 package findings
 
 import (
@@ -17,39 +18,43 @@ import (
 )
 
 const (
-	// The pause after an examination is intervalFactor times as long as one takes, within these bounds.
+	// The interval between health checks is intervalFactor times the duration of one check, within
+	// these bounds.
 	intervalFactor           = 200
 	minInterval, maxInterval = time.Second, 30 * time.Second
-	// costSamples is how many examinations the cost is taken from. The fastest of them counts,
-	// because one that has waited for a broker in trouble was slow but not costly.
+	// costSamples is the number of recent health checks from which the cost is estimated. The
+	// fastest of them counts, because a check that waited for an unresponsive broker was slow but
+	// not expensive.
 	costSamples = 8
 	timeout     = 30 * time.Second
-	// intervalPerPartition bounds the pause for readers, so that the pages of a small cluster are
-	// current even if its machines are busy or far apart.
+	// intervalPerPartition bounds the interval between on-demand checks, so that the console of a
+	// small cluster is current even if its machines are busy or far apart.
 	intervalPerPartition = 3 * time.Millisecond
-	// maxAge is how long a result counts. It allows for a scrape every two minutes.
+	// maxAge is how long a result stays valid. It allows for a scrape every two minutes.
 	maxAge = 150 * time.Second
 )
 
-// Result is the outcome of one examination.
+// Result is the outcome of one health check.
 type Result = health.Result
 
-// Options configure an Checker.
+// Options configures a Checker.
 type Options struct {
-	// Check makes one examination. It need not set Began.
+	// Check runs one health check. It need not set Began.
 	Check func(context.Context) Result
-	// ExportsMetrics reports whether this broker has the metrics now.
+	// ExportsMetrics reports whether this broker currently exports the findings as metrics.
 	ExportsMetrics func() bool
-	// Interval is the pause between the examinations of the timer. Costly ones get up to three times
-	// as much. It also shortens the pause between those that readers order.
+	// Interval is the time between the timer's health checks, which is up to tripled if they are
+	// expensive. It also caps the interval between on-demand checks.
 	Interval time.Duration
-	// TimerActive reports whether the timer examines now. If it is nil, there is no timer.
+	// TimerActive reports whether the timer should currently run health checks. If it is nil, there
+	// is no timer.
 	TimerActive func() bool
-	// Observe gets each result, whoever has ordered it. It must not block, and may be nil.
+	// Observe receives each result, whatever triggered the check. It must not block, and may be
+	// nil.
 	Observe func(Result)
 }
 
-// Checker makes examinations, one at a time, and holds the last result.
+// Checker runs health checks, one at a time, and holds the last result.
 type Checker struct {
 	o    Options
 	wake chan struct{}
@@ -60,19 +65,19 @@ type Checker struct {
 
 	mu        sync.Mutex
 	last      Result
-	due       time.Time     // from when a reader can order the next examination
+	due       time.Time     // earliest time of the next on-demand check
 	refreshed chan struct{} // closed when last is replaced
 }
 
-// New returns an Checker without a result.
+// New returns a Checker without a result.
 func New(o Options) *Checker {
 	return &Checker{o: o, wake: make(chan struct{}, 1), refreshed: make(chan struct{})}
 }
 
-// Run makes the examinations that readers and the timer order, until ctx ends.
+// Run runs the health checks that callers and the timer trigger, until ctx ends.
 func (e *Checker) Run(ctx context.Context) error {
 	var ticks <-chan time.Time
-	if e.o.TimerActive != nil { // it ticks more often than it examines, so that a new controller begins soon
+	if e.o.TimerActive != nil { // it ticks more often than it checks, so that a new controller begins soon
 		ticker := time.NewTicker(e.o.Interval / 5)
 		defer ticker.Stop()
 		ticks, e.ended = ticker.C, time.Now()
@@ -93,7 +98,7 @@ func (e *Checker) Run(ctx context.Context) error {
 	}
 }
 
-// costInterval is the time between two examinations that their cost asks for.
+// costInterval returns the time between two health checks that their cost requires.
 func (e *Checker) costInterval() time.Duration {
 	if len(e.took) == 0 {
 		return 0
@@ -106,7 +111,7 @@ func (e *Checker) refresh(ctx context.Context) {
 	defer cancel()
 	began := time.Now()
 	r := e.o.Check(limited)
-	if ctx.Err() != nil { // to a broker that stops, all others look dead
+	if ctx.Err() != nil { // to a stopping broker, all others look dead
 		return
 	}
 	if err := limited.Err(); err != nil {
@@ -133,16 +138,16 @@ func (e *Checker) state() (r Result, due bool, refreshed <-chan struct{}) {
 	return r, !time.Now().Before(e.due), e.refreshed
 }
 
-// Last returns the last result at once, and orders the next if that is due. It returns the zero
-// Result if there is none, or only one that is too old.
+// Last returns the last result immediately, and triggers the next health check if it is due. It
+// returns the zero Result if there is no result, or if it is too old.
 func (e *Checker) Last() Result {
 	r, _, _ := e.state()
 	timeutil.Wake(e.wake)
 	return r
 }
 
-// Await is Last for a reader that will not ask again soon. If an examination is due, it waits for
-// that until ctx ends.
+// Await is like Last, for a caller that will not ask again soon. If a health check is due, it waits
+// for that check or until ctx ends.
 func (e *Checker) Await(ctx context.Context) Result {
 	if _, due, refreshed := e.state(); due {
 		timeutil.Wake(e.wake)

@@ -38,8 +38,8 @@ func expectMetrics(t *testing.T, e *Checker, clearance health.AccessLevel, want 
 	synctest.Wait()
 }
 
-// `karst_findings` has what doctor finds, never delays a scrape, is unknown when stale, and shows
-// findings about security only to a login that may see them.
+// `karst_findings` has the findings of `kctl doctor`, never delays a scrape, is unknown when stale,
+// and shows security findings only to an authorized user.
 func TestScrapeReturnsOnlyCurrentAndAuthorizedFindings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var examined atomic.Int32

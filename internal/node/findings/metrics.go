@@ -25,7 +25,7 @@ type series struct {
 	severity health.Severity
 }
 
-// Collector returns the metrics for a reader with a clearance.
+// Collector returns the metrics of the findings that a scraper with the given clearance may see.
 func (e *Checker) Collector(clearance health.AccessLevel) prometheus.Collector {
 	return collector{e, clearance}
 }

@@ -34,7 +34,7 @@ func (k *kafka) options(data string, sets ...string) kafkaimport.Options {
 	return kafkaimport.Options{FS: vfs.OS(), Config: l.Broker, Static: l.Static, Self: metadata.BrokerID(l.Broker.NodeID), Wall: time.Now}
 }
 
-// dryRunOutput returns all that a dry run says.
+// dryRunOutput returns everything that a dry run reports.
 func (k *kafka) dryRunOutput(sets ...string) string {
 	p, err := k.options(k.t.TempDir(), sets...).Plan()
 	if err != nil {
@@ -43,7 +43,7 @@ func (k *kafka) dryRunOutput(sets ...string) string {
 	return fmt.Sprint(strings.Join(p.Warnings(), "\n"), "\nrefusal: ", p.CheckLosses())
 }
 
-// broker is a Karst that runs on Kafka's directory.
+// broker is a Karst broker that runs on Kafka's directory.
 type broker struct {
 	t    *testing.T
 	addr string
@@ -122,7 +122,7 @@ func (b *broker) expect(topic, want string) {
 	}
 }
 
-// settings returns the values in force, separated by blanks.
+// settings returns the effective values, separated by spaces.
 func (b *broker) settings(topic string, names ...string) string {
 	r, err := b.adm.DescribeTopicConfigs(b.within(), topic)
 	b.must(err)

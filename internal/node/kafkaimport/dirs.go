@@ -15,13 +15,13 @@ import (
 	"github.com/karstlog/karst/storage/inspect"
 )
 
-// usageHistory says whether Kafka, Karst or both have used a broker's log directories. Only the
+// usageHistory records whether Kafka, Karst or both have used a broker's log directories. Only the
 // metadata of the program that ran last describes the directories correctly.
 type usageHistory int8
 
 const (
 	kafkaOnly       usageHistory = iota // only Kafka has used them, or nothing has
-	karstLast                           // Kafka may have come before
+	karstLast                           // Karst ran last, perhaps after Kafka
 	kafkaAfterKarst                     // Kafka has run after Karst
 )
 
@@ -41,9 +41,9 @@ func readHistory(fsys vfs.FS, dirs []string) (usageHistory, error) {
 	return h, nil
 }
 
-// kafkaRanSince reports whether Kafka has used the directory since Karst's start. The evidence is a
-// checkpoint that Kafka writes every few seconds, and which lacks Karst's checksum. Such a file can
-// also date from before Karst's start, if Karst was killed before it wrote its own.
+// kafkaRanSince reports whether Kafka has used the directory since Karst last started. The evidence
+// is a checkpoint that Kafka writes every few seconds, and which does not have Karst's checksum.
+// Such a file can also date from before Karst started, if Karst was killed before it wrote its own.
 func kafkaRanSince(fsys vfs.FS, dir string, start fs.FileInfo) (bool, error) {
 	path := filepath.Join(dir, files.HighWatermarkFile)
 	info, err := fsys.Stat(path)
@@ -55,7 +55,7 @@ func kafkaRanSince(fsys vfs.FS, dir string, start fs.FileInfo) (bool, error) {
 		return false, nil
 	}
 	if offsets, err := files.ReadCheckpoint(fsys, path); err != nil || len(offsets) == 0 {
-		return false, nil // damaged, and not Kafka's
+		return false, nil // corrupt, and not Kafka's
 	}
 	if info.ModTime().After(start.ModTime()) {
 		return true, nil
@@ -91,7 +91,7 @@ func checkKafkaStopped(fsys vfs.FS, dirs []string) error {
 	return nil
 }
 
-// strays lists the partition directories that Kafka has set aside.
+// strays lists the partition directories that Kafka has marked as stray.
 func (o Options) strays() (paths []string) {
 	for _, dir := range o.Config.LogDirs {
 		entries, _ := o.FS.ReadDir(dir) // the scan has reported errors
@@ -137,7 +137,7 @@ func (p *Plan) Includes(tp files.TopicPartition) bool {
 	return planned && (tp.Topic != txnTopic || p.history != karstLast)
 }
 
-// PrepareLog readies the log of a partition, or a copy of it, for Karst.
+// PrepareLog prepares the log of a partition, or a copy of it, for use by Karst.
 func (p *Plan) PrepareLog(dir string) error {
 	if p.history != kafkaAfterKarst {
 		return nil

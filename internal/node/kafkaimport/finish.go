@@ -23,17 +23,16 @@ import (
 // LastRun describes the broker's last registered run.
 type LastRun struct {
 	SameDisks bool // there was such a run, and it had these log directories
-	Clean     bool // it stopped cleanly
+	Clean     bool // it shut down cleanly
 	// NextProducerID is the cluster's producer id counter before this run's registration took a
 	// block of ids.
 	NextProducerID int64
 }
 
-// Finish moves the producer id counter far above every id that the local logs remember. A new
-// producer with such an id would have its batches mistaken for retries, which are acknowledged
-// without being written. It runs at every start, because an earlier release may have done the
-// import, or the metadata may be older than the logs. The broker must be registered and its logs
-// recovered.
+// Finish advances the producer id counter far above every id in the local logs. A new producer with
+// such an id would have its batches mistaken for retries, which are acknowledged without being
+// written. Finish runs at every startup, because an earlier release may have done the import, or
+// the metadata may be older than the logs. The broker must be registered and its logs recovered.
 //
 // The result reports whether ReleaseTxns has work to do.
 func (o Options) Finish(ctx context.Context, c *cluster.Cluster, dirs *storage.Dirs, last LastRun) (bool, error) {
@@ -120,9 +119,10 @@ func (o Options) inspectEarlierImport(s *importState, v controller.View, logs []
 	return next + 1
 }
 
-// beganAtLaterEpoch reports whether a topic was created with a leader epoch above 0, as only an import
-// does. Every later leader epoch also raises the partition epoch, until other changes hide the trace.
-// The jump of a recovery is no such trace.
+// beganAtLaterEpoch reports whether a topic was created with a leader epoch above 0, which only an
+// import does. Every later leader change also raises the partition epoch, so the leader epoch stays
+// ahead until other changes raise the partition epoch past it. The epoch jump of a cluster recovery
+// does not count.
 func beganAtLaterEpoch(t *metadata.Topic) bool {
 	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool {
 		return int64(p.LeaderEpoch) > int64(p.PartitionEpoch) && p.LeaderEpoch < metadata.MinRecoveryEpochJump

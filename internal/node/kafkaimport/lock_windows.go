@@ -2,5 +2,5 @@ package kafkaimport
 
 import "github.com/karstlog/karst/internal/util/vfs"
 
-// hasRecordLock is false: on Windows, only a dry run is possible.
+// hasRecordLock always returns false, because only a dry run is possible on Windows.
 func hasRecordLock(vfs.FS, string) bool { return false }

@@ -1,10 +1,13 @@
-// Package kafkaimport takes over the log directories of a stopped Apache Kafka broker.
+// Package kafkaimport imports the log directories of a stopped Apache Kafka broker in place.
 //
-// The logs are served as they are, but much of their meaning lives elsewhere: the policy that says
-// what may be deleted, the partitions on other brokers, the producer ids, the outcome of
-// transactions. A Plan gathers all that without changing a file, so that a dry run says what the
-// import says. Where a fact cannot be known, the plan keeps the data and adds a note. Where
-// something would be lost, it refuses. docs/migration.md lists each kind of state.
+// The logs are served as they are, but much of their meaning is stored elsewhere: the cleanup
+// policy, the partitions on other brokers, the producer ids and the outcome of transactions. A Plan
+// gathers all that without changing a file, so that a dry run reports the same as the import. Where
+// a fact cannot be known, the plan keeps the data and adds a note. Where something would be lost,
+// the import fails unless the operator accepts the loss.
+//
+// Options.Run writes the plan to a new metadata log, and Options.Finish completes the import once
+// the broker has registered. docs/migration.md lists each kind of state.
 package kafkaimport
 
 import (
@@ -23,7 +26,7 @@ import (
 	"github.com/karstlog/karst/storage/inspect"
 )
 
-// Options describes the broker that imports.
+// Options describes the importing broker.
 type Options struct {
 	FS     vfs.FS
 	Config *config.Broker
@@ -38,7 +41,7 @@ type Plan struct {
 	Found inspect.ImportSource
 	// MetadataDir is the directory of the metadata log that is imported, or empty.
 	MetadataDir string
-	// Notes say what is not imported as it was, and what to do about it.
+	// Notes describe what is not imported unchanged, and what to do about it.
 	Notes []string
 	// Losses describe what the import would lose. They stop the import unless
 	// karst.import.accept.loss is set.
@@ -55,7 +58,7 @@ type Plan struct {
 	txns     []kafkaTxn
 	// logs are the partitions whose logs are imported, in order.
 	logs []partitionLog
-	// nextProducerID is above every producer id that Kafka gave out or a log remembers.
+	// nextProducerID is above every producer id that Kafka assigned or that occurs in a log.
 	nextProducerID int64
 }
 
@@ -96,7 +99,8 @@ func (o Options) Plan() (*Plan, error) {
 	return p, nil
 }
 
-// CheckLosses returns an error that lists the losses, unless there are none or they are accepted.
+// CheckLosses returns an error that lists the losses, unless there are none or the operator has
+// accepted them.
 func (p *Plan) CheckLosses() error {
 	if len(p.Losses) == 0 || p.o.Config.AcceptLoss {
 		return nil
@@ -131,7 +135,7 @@ func (p *Plan) noteLoss(format string, args ...any) {
 	p.Losses = append(p.Losses, fmt.Sprintf(format, args...))
 }
 
-// add plans a command.
+// add applies a command to the plan's view and appends it to the plan.
 func (p *Plan) add(c metadata.Command) error {
 	im, _, err := p.view.Image.Apply(p.view.Image.Index()+1, c)
 	if err != nil {

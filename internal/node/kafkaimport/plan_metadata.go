@@ -56,7 +56,7 @@ func (p *Plan) readMetadata() error {
 	return nil
 }
 
-// checkMetadataCurrent refuses a metadata log that is not the one with which Kafka last used the
+// checkMetadataCurrent rejects a metadata log that is not the one with which Kafka last used the
 // directories.
 func (p *Plan) checkMetadataCurrent(dir string, s *kraft.State) error {
 	owner, err := files.ReadMetaProperties(p.o.FS, filepath.Dir(dir))

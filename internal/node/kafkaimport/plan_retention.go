@@ -13,11 +13,12 @@ import (
 	"github.com/karstlog/karst/storage/inspect"
 )
 
-// Kafka's static settings are in no log directory, so the import has only the operator's word for
-// them. The logs can disprove it: Kafka did not have a retention that would have deleted segments
-// which are still there. What has expired only since Kafka's last check proves nothing.
+// Kafka's static settings are not stored in its log directories, so the import depends on the
+// operator to supply them. The logs can contradict those settings: Kafka cannot have had a
+// retention limit that would have deleted segments which still exist. Segments that have expired
+// only since Kafka's last retention check are not evidence.
 
-// retentionLimits are the limits that the logs could disprove. A negative value is no limit.
+// retentionLimits are the limits that the logs could contradict. A negative value means no limit.
 type retentionLimits struct{ ms, bytes int64 }
 
 // contradictsRetention reports whether Kafka has kept records of a topic that these settings would
@@ -66,7 +67,8 @@ func (p *Plan) contradictsRetention(t topic, had config.Layers) (bool, error) {
 	return records > 0, nil
 }
 
-// overdueEnd returns the offset below which a check at the given time would have deleted a log.
+// overdueEnd returns the offset below which a retention check at the given time would have deleted
+// a log's segments.
 func (p *Plan) overdueEnd(dir string, limits retentionLimits, check time.Time) (end int64, _ error) {
 	segments, err := inspect.ListSegments(p.o.FS, dir)
 	if err != nil {
@@ -93,8 +95,9 @@ func (p *Plan) overdueEnd(dir string, limits retentionLimits, check time.Time) (
 	return end, err
 }
 
-// sizeAt returns the size of a log at a check. A busy log outgrows its limit between two checks, so
-// the segments that were written to since do not count, if Kafka has deleted any segment at all.
+// sizeAt returns the size of a log at the time of a retention check. A busy log outgrows its limit
+// between two checks, so the segments that were written to since then do not count, provided that
+// Kafka has deleted any segment at all.
 func (p *Plan) sizeAt(segments []inspect.SegmentFile, check time.Time) (bytes int64, err error) {
 	counts := len(segments) > 0 && segments[0].Base == 0
 	for _, s := range slices.Backward(segments) {

@@ -18,7 +18,7 @@ func topicResource(name string) metadata.Resource {
 	return metadata.Resource{Type: metadata.ResourceTopic, Name: name}
 }
 
-// dynamicSettings returns the run-time settings that were in force on one of Kafka's brokers.
+// dynamicSettings returns the dynamic settings that were in effect on one of Kafka's brokers.
 func dynamicSettings(s *kraft.State, broker metadata.BrokerID) map[string]string {
 	values := map[string]string{}
 	maps.Copy(values, s.Configs[allBrokers])
@@ -34,7 +34,7 @@ func (p *Plan) planDefaults() error {
 		return nil
 	}
 	values := dynamicSettings(p.kafka, p.o.Self)
-	// Kafka 4 stores this default by itself. Imported as an explicit setting, it would turn off
+	// Kafka 4 stores this default automatically. Imported as an explicit setting, it would override
 	// Karst's safer default.
 	if _, static := p.o.Static["min.insync.replicas"]; !static && values["min.insync.replicas"] == "1" {
 		delete(values, "min.insync.replicas")
@@ -86,9 +86,10 @@ func (p *Plan) planSettings(r metadata.Resource, values map[string]string) error
 	return p.add(metadata.SetConfigs{Resource: r, Set: valid})
 }
 
-// validSettings takes all settings of a resource if they are valid together, and otherwise as many as it can.
+// validSettings returns all settings of a resource if they are valid together, and otherwise as
+// many as are valid.
 func (p *Plan) validSettings(view controller.View, r metadata.Resource, values map[string]string) map[string]string {
-	scope := config.ScopeGroup // planDefaults has chosen among those of brokers
+	scope := config.ScopeGroup // planDefaults has already filtered the broker settings
 	if r.Type == metadata.ResourceTopic {
 		scope = config.ScopeTopic
 	}
@@ -114,10 +115,10 @@ func (p *Plan) validSettings(view controller.View, r metadata.Resource, values m
 }
 
 // policyKnown reports whether the cleanup policy that a topic had under Kafka can be derived from
-// the layers of settings. Kafka's static settings are in no log directory, so Karst's static
-// settings count only if the operator gave them: relying on a default that deletes records would be
-// a guess. compacts says that Kafka's cleaner has worked on a topic that has no cleanup.policy of
-// its own, which shows that the default policy did not apply.
+// the layers of settings. Kafka's static settings are not stored in its log directories, so Karst's
+// static settings count only if the operator gave them: relying on a default that deletes records
+// would be a guess. compacts indicates that Kafka's cleaner has compacted a topic that has no
+// cleanup.policy of its own, which shows that the default policy did not apply.
 func policyKnown(l config.Layers, compacts bool) bool {
 	policy, _ := l.TopicValue("cleanup.policy")
 	retention, _ := l.TopicValue("retention.ms")

@@ -10,11 +10,12 @@ import (
 	"github.com/karstlog/karst/storage/inspect"
 )
 
-// planTxns takes over Kafka's transactional ids. Karst's coordinator then finishes the decided
-// transactions. An open one goes on until its producer ends it, is replaced or times out.
+// planTxns imports Kafka's transactional ids. Karst's coordinator then completes the transactions
+// whose outcome is decided. An open transaction continues until its producer ends it or is fenced,
+// or until it times out.
 //
 // An outdated decision would end a later transaction of the same producer, so only logs that were
-// in sync and can be read completely count.
+// in sync and can be read completely are used.
 func (p *Plan) planTxns() error {
 	if p.history == karstLast {
 		return nil
@@ -113,7 +114,7 @@ func (t kafkaTxn) overdue(nowMillis int64) bool {
 // the state t, or nil once it has that state. Each command needs the revision that the previous one
 // produced, so they are proposed one after another.
 func (t kafkaTxn) nextCommand(im *metadata.Image, nowMillis int64) metadata.Command {
-	if t.overdue(nowMillis) && t.Epoch < math.MaxInt16 { // Kafka would abort it at its start
+	if t.overdue(nowMillis) && t.Epoch < math.MaxInt16 { // Kafka would abort it at startup
 		t.State, t.LastEpoch, t.Epoch, t.UpdatedMillis = metadata.TxnPrepareAbort, t.Epoch, t.Epoch+1, nowMillis
 	}
 	have, ok := im.Txn(t.ID)

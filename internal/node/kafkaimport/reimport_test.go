@@ -30,7 +30,8 @@ func TestSecondImportAfterKafkaRanAgain(t *testing.T) {
 	b.stop()
 	requireContains(t, k.dryRunOutput(), "Karst has used these directories more recently")
 
-	// Kafka goes on with its own leader epoch, which is below Karst's, and sets Karst's topic aside.
+	// Kafka continues with its own leader epoch, which is below Karst's, and marks Karst's topic as
+	// stray.
 	k.produce("t-0", batch.BuilderOptions{LeaderEpoch: 1}, "third")
 	k.write("t-0/"+files.EpochFile, "0\n2\n0 0\n1 2\n")
 	k.set(ofTopic, "t", "retention.ms=888888888888")
@@ -74,7 +75,7 @@ func (k *kafka) deleteOne(b *broker) {
 	})
 }
 
-// lockedLogs ends a start after the import, before any log directory is touched.
+// lockedLogs makes startup fail after the import, before any log directory is touched.
 type lockedLogs struct{ vfs.FS }
 
 func (f lockedLogs) Lock(name string) (io.Closer, error) {

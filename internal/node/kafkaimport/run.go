@@ -99,9 +99,9 @@ func (p *Plan) store(ctx context.Context, q *quorum.Quorum) error {
 	}
 }
 
-// CheckNotOutdated stops the start of a broker whose cluster already exists, if Kafka is using the
-// broker's log directories or has used them since Karst did. Karst would remove Kafka's new topics
-// and apply outdated retention limits.
+// CheckNotOutdated fails the startup of a broker whose cluster already exists, if Kafka is using
+// the broker's log directories or has used them since Karst did. Karst would remove Kafka's new
+// topics and apply outdated retention limits.
 func (o Options) CheckNotOutdated() error {
 	if err := checkKafkaStopped(o.FS, o.Config.LogDirs); err != nil {
 		return err

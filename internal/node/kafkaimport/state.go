@@ -11,8 +11,8 @@ import (
 // stateFile holds the state in the data directory. Earlier releases ignore it.
 const stateFile = "import.json"
 
-// importState records the work that an import leaves for later starts. Without the state file, a
-// start looks for the traces of an import by an earlier release.
+// importState records the work that an import leaves for later startups. Without the state file,
+// the broker looks at startup for the traces of an import by an earlier release.
 type importState struct {
 	// Unfinished is the digest of the import's plan. It is set from before the plan's first command
 	// until the broker has registered.
@@ -20,8 +20,8 @@ type importState struct {
 	// NextProducerID is the value that the cluster's producer id counter must reach before this
 	// broker gives out a producer id.
 	NextProducerID int64 `json:"next_producer_id,omitempty"`
-	// ReleaseTxns says that Kafka's __transaction_state still holds transactional ids that were
-	// imported.
+	// ReleaseTxns indicates that Kafka's __transaction_state still holds transactional ids that
+	// were imported.
 	ReleaseTxns bool `json:"release_txns,omitempty"`
 	// UnknownPolicy has the ids of the topics that an earlier release imported without their
 	// cleanup and retention settings.
@@ -46,13 +46,14 @@ func (o Options) saveState(s importState) error {
 	if err != nil {
 		return err
 	}
-	if string(b) == "{}" && !s.found { // an empty file only saves work, so a new broker skips its sync
+	if string(b) == "{}" && !s.found { // the empty state is only an optimization, so a new broker skips the sync
 		return files.WriteUnsynced(o.FS, o.statePath(), b)
 	}
 	return vfs.WriteAtomic(o.FS, o.statePath(), b)
 }
 
-// Done reports whether a broker has finished a start with this data directory, so that no import is due.
+// Done reports whether a broker has completed startup with this data directory, so that no import
+// is pending.
 func (o Options) Done() bool {
 	s := o.loadState()
 	return s.found && s.Unfinished == ""

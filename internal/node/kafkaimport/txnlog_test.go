@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Whatever prefix of the commands a crash leaves, the rest leads to Kafka's state.
+// After a crash at any point in the commands, the remaining ones lead to Kafka's state.
 func TestTxnImportReachesEveryStateAfterInterruption(t *testing.T) {
 	for state := metadata.TxnEmpty; state <= metadata.TxnCompleteAbort; state++ {
 		want := kafkaTxn{

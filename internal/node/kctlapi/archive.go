@@ -16,8 +16,8 @@ import (
 )
 
 // Archive holds the components of a broker that has an object store. The handlers check permissions
-// and who is the controller, and they fill in each answer's Failure, Broker and Store. Every
-// context ends after kctlmsg.Timeout.
+// and whether this broker is the controller, and they fill in each response's Failure, Broker and
+// Store. Every context ends after kctlmsg.Timeout.
 type Archive struct {
 	Store string // its URL, without secrets
 	// Keys has the ids of the keys in karst.store.key.
@@ -91,7 +91,7 @@ func (h *Handlers) describeArchive(_ context.Context, c *protocol.Call, q kctlms
 	who := h.o.Authorizer.Caller(c)
 	a := h.DescribeArchive(q)
 	if q.Topic != "" && !who.Sees(acl.Topic, q.Topic) {
-		a.Topics = nil // an entry would tell that the topic exists
+		a.Topics = nil // an entry would reveal that the topic exists
 	}
 	hideArchive(&a, who)
 	return a
@@ -136,7 +136,7 @@ func (h *Handlers) createBackup(ctx context.Context, q kctlmsg.CreateBackupReque
 	failure := h.asController(func(o *Archive) (err error) {
 		a, err = o.Backups.Create(ctx, q)
 		if failed := o.Backups.Status().Failed; a.Waiting != "" && len(failed) > 0 {
-			a.Waiting += " (last error: " + failed[0].Text + ")" // a silent store takes minutes to fail
+			a.Waiting += " (last error: " + failed[0].Text + ")" // an unresponsive store takes minutes to fail
 		}
 		return err
 	})

@@ -10,8 +10,8 @@ import (
 )
 
 // failingParts lists every kind of background work that is failing, regardless of the caller's
-// permissions. It adds details only for the work for which visible returns true. Without who,
-// they name no other topics than that of the work.
+// permissions. It adds details only for the work for which visible returns true. If who is nil, the
+// details name no topic other than the work's own.
 func failingParts(failures *taskhealth.Tracker, visible func(taskhealth.Task) bool, who caller) (out []kctlmsg.FailingTask) {
 	for _, s := range failures.Summaries() {
 		p := kctlmsg.FailingTask{Part: string(s.Kind), Count: s.Count, ForMs: s.For.Milliseconds()}

@@ -151,7 +151,7 @@ func loadsOf(im *metadata.Image) map[metadata.BrokerID]brokerLoad {
 func (h *Handlers) countPartitions(im *metadata.Image) kctlmsg.PartitionCounts {
 	var n metadata.PartitionCounts
 	for t := range im.Topics() {
-		need := 1 // parsing is slow, so it is done only for a partition that lacks a replica
+		need := 1 // parsing is slow, so only for a topic with an under-replicated partition
 		if slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return len(p.ISR) < len(p.Replicas) }) {
 			if c, err := config.ParseTopic(h.o.Set.Layers(im, t.Name)); err == nil {
 				need = int(c.Replication.MinInsyncReplicas)
@@ -247,8 +247,8 @@ func (h *Handlers) DescribeNode() kctlmsg.Node {
 	return out
 }
 
-// countUnserved computes kctlmsg.Node's WaitingLeaders and Unrestored. The parameter waiting lists
-// the partitions in which this broker waits for the archive.
+// countUnserved computes kctlmsg.Node's WaitingLeaders and Unrestored. waiting lists the partitions
+// for which this broker is waiting for the archive.
 func countUnserved(self metadata.BrokerID, waiting []metadata.PartitionID, im *metadata.Image,
 ) (waitingLeaders, unrestored int) {
 	unopened := map[metadata.PartitionID]bool{}
@@ -268,8 +268,8 @@ func countUnserved(self metadata.BrokerID, waiting []metadata.PartitionID, im *m
 	return waitingLeaders, unrestored
 }
 
-// closedGossipPorts lists the live brokers whose gossip port this broker cannot reach. It does not
-// try those from which it is cut off anyway.
+// closedGossipPorts lists the live brokers whose gossip port this broker cannot reach. It skips the
+// brokers that it cannot reach on the cluster port either.
 func (h *Handlers) closedGossipPorts(ctx context.Context) (ids []int32) {
 	result, fresh := h.o.Cluster.Impairments()
 	if h.o.Member == nil || !fresh {

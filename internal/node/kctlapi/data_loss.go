@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/storage"
 )
 
-// losses lists the losses that nobody has dismissed, with the strays that still have their records.
+// losses lists the data loss reports that have not been dismissed, each with the stray log that
+// still has its records.
 func (h *Handlers) losses() (all []kctlmsg.LostRecords) {
 	losses := h.o.Dirs.LossReports()
 	if len(losses) == 0 {
@@ -37,7 +38,8 @@ func (h *Handlers) losses() (all []kctlmsg.LostRecords) {
 	return all
 }
 
-// absolute returns a path that a command can use in any directory, if there is one.
+// absolute returns the absolute form of path if possible, so that a command can use it from any
+// directory.
 func absolute(path string) string {
 	abs, _ := filepath.Abs(path) // empty after an error
 	return cmp.Or(abs, path)
@@ -51,7 +53,7 @@ func (h *Handlers) dismissLosses(_ context.Context, q kctlmsg.DismissLossesReque
 	return a
 }
 
-// fillOtherCopies says where else the damaged and the lost records may be.
+// fillOtherCopies adds where else the corrupt and the lost records may still exist.
 func (h *Handlers) fillOtherCopies(a *kctlmsg.DescribeLogsResponse) {
 	const maxStandbys = 3
 	needed := len(a.Losses) > 0

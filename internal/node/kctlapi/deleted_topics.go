@@ -32,7 +32,7 @@ func (h *Handlers) deletedAPIs() []protocol.API {
 func (h *Handlers) listDeleted(ctx context.Context, c *protocol.Call, q kctlmsg.ListDeletedRequest,
 ) kctlmsg.DeletedTopics {
 	var a kctlmsg.DeletedTopics
-	if len(h.o.Cluster.SupportedLevels().Below(metadata.UndeleteLevel)) == 0 { // no promise during an upgrade
+	if len(h.o.Cluster.SupportedLevels().Below(metadata.UndeleteLevel)) == 0 { // the grace period is not guaranteed during an upgrade
 		a.GraceMs = h.o.Retained.Grace().Milliseconds()
 	}
 	if q.GraceOnly {
@@ -88,7 +88,7 @@ func (h *Handlers) undelete(ctx context.Context, c *protocol.Call, q kctlmsg.Und
 		if stale, ok := errors.AsType[restore.StaleGroupsError](err); ok {
 			err = restore.StaleGroupsError{Topic: stale.Topic, Groups: visible(stale.Groups)}
 		}
-		if err == nil && q.As != "" && who.Sees(acl.Cluster, acl.ClusterName) { // DescribeAcls needs the same
+		if err == nil && q.As != "" && who.Sees(acl.Cluster, acl.ClusterName) { // DescribeAcls needs the same permission
 			a.NewReaders = h.o.Authorizer.NewReaders(q.Topic.Name, q.As)
 		}
 	}

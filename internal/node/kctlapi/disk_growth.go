@@ -7,11 +7,11 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// growthWindow is a little below a minute, because the read model polls the broker once a minute.
+// growthWindow is a little below a minute, because the cluster view polls the broker once a minute.
 const growthWindow = 55 * time.Second
 
-// diskGrowth remembers three earlier readings of the log directories' sizes, so that kctl doctor can
-// tell how fast a disk fills without waiting for a second reading.
+// diskGrowth keeps three earlier readings of the log directories' free space, so that kctl doctor
+// can estimate how fast a disk is filling without waiting for a second reading.
 type diskGrowth struct {
 	mu                   sync.Mutex
 	oldest, older, newer diskReading
@@ -23,7 +23,7 @@ type diskReading struct {
 }
 
 // observe compares directories with a reading that is at least growthWindow old, if there is one.
-// The growth counts only as far as the window before had it too, since a single step predicts nothing.
+// The growth is capped at the rate of the window before, because a single jump predicts nothing.
 func (g *diskGrowth) observe(now time.Time, dirs []kctlmsg.LogDir) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

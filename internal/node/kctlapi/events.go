@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// ListEventsAPI serves the history. It needs workers of its own, because without a quorum the others
-// can all be waiting for the metadata log.
+// ListEventsAPI returns the route that serves the event history. It needs its own workers, because
+// without a quorum all the others can be waiting for the metadata log.
 func (h *Handlers) ListEventsAPI(w *kctlmsg.Workers, history *events.Reader) protocol.API {
 	serve := func(ctx context.Context, c *protocol.Call, q kctlmsg.EventQuery) kctlmsg.Events {
 		return history.Read(ctx, q, h.o.Authorizer.Caller(c).DecideForReader)

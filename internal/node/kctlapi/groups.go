@@ -19,7 +19,7 @@ import (
 func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q kctlmsg.GroupsRequest) kctlmsg.Groups {
 	a := kctlmsg.Groups{Groups: []kctlmsg.Group{}}
 	now, who := h.o.Wall(), h.o.Authorizer.Caller(c)
-	seen := map[string]bool{} // a repeated id would multiply the answer
+	seen := map[string]bool{} // a repeated id would inflate the response
 	term, _ := h.o.Groups.RetentionPolicy()
 	for _, id := range q.Groups {
 		if seen[id] {
@@ -87,7 +87,7 @@ func (h *Handlers) resetGroup(_ context.Context, c *protocol.Call, q kctlmsg.Res
 	return kctlmsg.ResetGroupResponse{Previous: resp.(*group.CommitResponse).Replaced}
 }
 
-// checkReset refuses the whole request if one of its offsets may not be committed.
+// checkReset rejects the whole request if any of its offsets may not be committed.
 func (h *Handlers) checkReset(c *protocol.Call, q kctlmsg.ResetGroupRequest) (*group.LiveReset, error) {
 	who, im := h.o.Authorizer.Caller(c), h.o.Set.Image()
 	if err := who.RequireReset(q); err != nil {
@@ -113,8 +113,8 @@ func (h *Handlers) checkReset(c *protocol.Call, q kctlmsg.ResetGroupRequest) (*g
 	return r, nil
 }
 
-// GroupLagsAPI returns the route that answers with the lags which measure finds. It is separate from
-// APIs, because the read model is built from these handlers.
+// GroupLagsAPI returns the route that serves the consumer lag that measure computes. It is separate
+// from APIs, because the cluster view is built from these handlers.
 func (h *Handlers) GroupLagsAPI(
 	measure func(ctx context.Context, q kctlmsg.LagsRequest, group, topic func(string) bool) kctlmsg.Lags,
 ) protocol.API {

@@ -1,4 +1,10 @@
-// Package kctlapi answers the requests of kctl that Kafka's protocol lacks; package kctlmsg defines them.
+// Package kctlapi serves the requests of kctl that Kafka's protocol has no equivalent for, such as
+// cluster status, log problems, mirrors, backups and deleted topics. Package kctlmsg defines the
+// messages.
+//
+// Most requests are queued for one of several worker pools, so that slow reports, mirror sources
+// and object stores do not delay status requests. Responses are redacted according to the caller's
+// ACLs.
 package kctlapi
 
 import (
@@ -33,7 +39,7 @@ type Options struct {
 	Wall          func() time.Time
 	Quorum        *quorum.Quorum
 	Cluster       *cluster.Cluster
-	Member        *clusterjoin.Member // nil if the broker runs alone
+	Member        *clusterjoin.Member // nil for a standalone broker
 	Set           *replica.Set
 	Dirs          *storage.Dirs
 	Groups        *coordinator.Coordinator

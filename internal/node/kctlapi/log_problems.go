@@ -20,10 +20,10 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// maxProblems is how many logs are named in one answer.
+// maxProblems is the maximum number of logs in one response.
 const maxProblems = 1000
 
-// describeLogs tells kctl what is wrong with logs on this broker, the worst first.
+// describeLogs reports the problems of this broker's logs, the most severe first.
 func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ kctlmsg.Empty) kctlmsg.DescribeLogsResponse {
 	a := kctlmsg.DescribeLogsResponse{Broker: int32(h.o.ID), Logs: []kctlmsg.LogProblem{}, Expiry: h.o.DescribeExpiry()}
 	if !a.Expiry.JumpAtStartup {
@@ -135,8 +135,9 @@ func describeBlockage(h *commitlog.CleanupBlocker) string {
 	return string(h.Reason)
 }
 
-// inheritedUnknownPolicy lists the first topics that a restore or a mirror has taken from brokers whose
-// default cleanup policies differed. Either policy could delete records that those brokers kept.
+// inheritedUnknownPolicy lists up to maxProblems topics that were restored or mirrored from brokers
+// with different default cleanup policies. Either policy could delete records that those brokers
+// kept.
 func inheritedUnknownPolicy(im *metadata.Image) (topics []kctlmsg.UnknownPolicy) {
 	none := config.StoredValue{Origin: config.OriginInherited}.Text()
 	for t := range im.Topics() {
@@ -148,7 +149,8 @@ func inheritedUnknownPolicy(im *metadata.Image) (topics []kctlmsg.UnknownPolicy)
 	return topics
 }
 
-// raisedLimits lists the settings that restores have raised, for the first topics that have any.
+// raisedLimits lists the limits that a restore has raised in topic settings. It stops at about
+// maxProblems entries.
 func raisedLimits(im *metadata.Image) (raised []kctlmsg.RaisedLimit) {
 	for t := range im.Topics() {
 		own := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})

@@ -51,8 +51,8 @@ func (h *Handlers) describeMirrors(ctx context.Context, c *protocol.Call, q kctl
 	return resp
 }
 
-// mirrorOrigins answers from the newest metadata or not at all, because the caller removes and
-// withholds permissions by the answer.
+// mirrorOrigins fails unless it has the newest metadata, because the caller removes and withholds
+// permissions based on the response.
 func (h *Handlers) mirrorOrigins(ctx context.Context, c *protocol.Call, q kctlmsg.OriginsRequest) kctlmsg.Origins {
 	limited, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
@@ -78,7 +78,8 @@ func (h *Handlers) mirrorOrigins(ctx context.Context, c *protocol.Call, q kctlms
 	return origins.Encode()
 }
 
-// bootstrapList names up to three brokers by their addresses on a listener.
+// bootstrapList returns a bootstrap.servers value with the addresses of up to three brokers on a
+// listener.
 func bootstrapList(im *metadata.Image, listener string) string {
 	var list []string
 	for _, b := range im.Brokers() {

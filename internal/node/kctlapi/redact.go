@@ -29,7 +29,7 @@ func visibleTopics(im *metadata.Image, names []string, who caller) map[uuid.UUID
 }
 
 // hideLogs removes the names and details that the caller's ACLs hide. The entries stay, because a
-// health check must not call a cluster healthy only because its user cannot see the damage.
+// health check must not report a cluster as healthy only because its user cannot see the problem.
 func hideLogs(a *kctlmsg.DescribeLogsResponse, who caller) {
 	const reason = "in a topic that you are not authorized to describe"
 	for i, l := range a.Logs {
@@ -111,7 +111,7 @@ func hideTopicsOf(g *kctlmsg.Group, topics []string, who caller) {
 	}
 }
 
-// hideArchive removes the names and error texts that the caller may not see. The figures stay, as
+// hideArchive removes the names and error texts that the caller may not see. The numbers stay, as
 // in hideLogs.
 func hideArchive(a *kctlmsg.ArchiveStatus, who caller) {
 	for i, t := range a.Topics {

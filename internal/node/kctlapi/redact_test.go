@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// denyListCaller may do everything, except with the resources that it lists.
+// denyListCaller is allowed everything except the listed operation on each listed resource.
 type denyListCaller map[string]acl.Operation
 
 func (d denyListCaller) Denied(op acl.Operation, _ acl.ResourceType, name string) bool {

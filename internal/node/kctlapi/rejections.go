@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// describeRejections lists all the streaks, but with details only where the caller may see them.
+// describeRejections lists all streaks of rejected requests, but with details only where the caller
+// may see them.
 func describeRejections(streaks []errorstats.Streak, who caller) (out []kctlmsg.ErrorStreak) {
 	for _, s := range streaks {
 		bare := kctlmsg.ErrorStreak{

@@ -16,11 +16,12 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// revokeTimeout bounds the changes of the metadata in a revocation.
+// revokeTimeout bounds the metadata changes of a revocation.
 const revokeTimeout = 10 * time.Second
 
-// revoke revokes a principal's logins. It runs on the connection's goroutine, so that busy workers
-// cannot delay it. It continues if the client disconnects, so that no revocation stays half done.
+// revoke revokes a principal's credentials and ends its sessions. It runs on the connection's
+// goroutine, so that busy workers cannot delay it. It continues if the client disconnects, so that
+// no revocation is left half done.
 func (h *Handlers) revoke(c *protocol.Call, q kctlmsg.RevokeRequest) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Ctx()), revokeTimeout)
 	defer cancel()
@@ -65,7 +66,8 @@ func storeRevocation(ctx context.Context, store cluster.Security, q kctlmsg.Revo
 	case !q.Delete:
 		return store.Revoke(ctx, q.Principal, now)
 	}
-	// The deletion of a user who is gone succeeds, so that a retry completes an interrupted one.
+	// Deleting a user who no longer exists succeeds, so that a retry completes an interrupted
+	// deletion.
 	if err := store.Alter(ctx, func(s *metadata.Security) (metadata.AlterSecurity, error) {
 		return metadata.AlterSecurity{Delete: append(s.CredentialsOf(q.Principal), s.TokensOf(q.Principal)...)}, nil
 	}); err != nil {

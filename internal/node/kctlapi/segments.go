@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// These bound one answer.
+// These limit the size of one response.
 const (
 	maxSegments      = 200_000
 	maxLargestTopics = 20
@@ -51,9 +51,9 @@ func (h *Handlers) describeSegments(ctx context.Context, c *protocol.Call, q kct
 	return a
 }
 
-// largestLogs returns the logs of the largest plain topics in some directories. With a lower
-// retention, a compacted topic would lose keys, a tiered one its archive, and a copy what its source
-// keeps.
+// largestLogs returns the logs of the largest topics in the given directories whose retention can
+// simply be lowered. With a lower retention, a compacted topic would lose keys, a tiered topic its
+// archive, and a mirror topic the records that its source keeps.
 func (h *Handlers) largestLogs(dirs []string, who caller) (largest []*commitlog.Log) {
 	logs, sizes := map[string][]*commitlog.Log{}, map[string]int64{}
 	for _, d := range h.o.Dirs.Describe() {

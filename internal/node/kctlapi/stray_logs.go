@@ -18,7 +18,8 @@ func (h *Handlers) sortedStrays() []replica.Stray {
 	})
 }
 
-// isProtected reports whether a stray does not expire, so that a plain prune leaves it too.
+// isProtected reports whether a stray log never expires. Pruning deletes such a log only with
+// --kept.
 func isProtected(s replica.Stray) bool { return s.HasKeepFile || s.RebuildIndex > 0 }
 
 func (h *Handlers) sumStrays() (sums []kctlmsg.StrayLogSummary) {

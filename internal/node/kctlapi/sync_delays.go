@@ -8,38 +8,40 @@ import (
 )
 
 const (
-	// syncGrace is the delay that does not count. No disk could keep a flush.ms of 1.
+	// syncGrace is the sync delay that is ignored, because no disk can meet a flush.ms of 1.
 	syncGrace = time.Second
-	// maxReadingGap is the pause between two readings after which a delay may be a new one.
+	// maxReadingGap is the time between two readings beyond which a delay counts as a new one.
 	maxReadingGap = 2 * time.Minute
 )
 
-// syncDelays remembers for how long each log directory has been behind with its syncs. Only that
-// tells a burst from a disk that is too slow: the delay itself stops growing when the kernel begins
-// to hold back writers. It needs no timer, because the controller's examinations take readings.
+// syncDelays tracks how long each log directory has been behind with its syncs. Only that duration
+// distinguishes a burst from a disk that is too slow, because the delay itself stops growing when
+// the kernel begins to throttle writes. It needs no timer, because the controller's health checks
+// take the readings.
 type syncDelays struct {
 	mu        sync.Mutex
 	last      syncReading
-	catchUpAt time.Time                // of the last reading before which the broker had mostly copied
+	catchUpAt time.Time                // the last reading before which most writes were replica catch-up
 	behind    map[string]overduePeriod // by path
 }
 
 type syncReading struct {
 	at      time.Time
 	overdue map[string]time.Duration // by path
-	// The bytes that the broker has written so far, and those among them with which its replicas
-	// have caught up.
+	// The bytes that the broker has written so far, and the part of them that its replicas wrote to
+	// catch up.
 	written, backlog int64
 }
 
-// overduePeriod is a run of readings in which a directory was behind.
+// overduePeriod is a series of consecutive readings in which a directory was behind with its syncs.
 type overduePeriod struct {
 	since        time.Time
 	afterCatchUp bool
 }
 
-// observe sets Directory.Syncs. A spell begins anew while the broker mostly copies a backlog,
-// since that takes as long as it takes, and fills any disk that is slower than the network.
+// observe sets Directory.Syncs. The period restarts while most writes come from replicas that are
+// catching up, because that can take any amount of time, and saturates any disk that is slower than
+// the network.
 func (s *syncDelays) observe(r syncReading, dirs []kctlmsg.LogDir) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -55,7 +57,7 @@ func (s *syncDelays) observe(r syncReading, dirs []kctlmsg.LogDir) {
 		}
 		period, continues := s.behind[d.Path]
 		if !continues || catchingUp || r.at.Sub(s.last.at) > maxReadingGap {
-			// Copied records can become overdue only after the copy has ended.
+			// The syncs of the backlog may become overdue only after the catch-up has ended.
 			period = overduePeriod{r.at, r.at.Sub(s.catchUpAt) <= r.overdue[d.Path]+syncGrace}
 		}
 		behind[d.Path] = period

@@ -16,7 +16,7 @@ import (
 )
 
 // lastWriteBudget bounds the time that a request spends on finding last writes, so that the
-// response arrives before the client gives up. It matters only shortly after a restart, when each
+// response arrives before the client times out. It matters only shortly after a restart, when each
 // log must first be loaded.
 const lastWriteBudget = 2 * time.Second
 

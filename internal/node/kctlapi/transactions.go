@@ -19,7 +19,7 @@ func (h *Handlers) hangingTransactions(ctx context.Context) (found []kctlmsg.Ope
 	}
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
-	if h.o.Quorum.Barrier(ctx) != nil { // the image may lack a transaction that has just begun
+	if h.o.Quorum.Barrier(ctx) != nil { // the image may be missing a transaction that has just begun
 		return nil, false
 	}
 	found = filterHanging(h.o.Quorum.Image(), found)
@@ -30,7 +30,7 @@ func (h *Handlers) openTransactions() (open []kctlmsg.OpenTxn) {
 	for t := range h.o.Set.Image().Topics() {
 		for i := range t.Partitions {
 			if t.Partitions[i].Leader != h.o.ID || t.Partitions[i].Ingest.SourceOwnsLog() {
-				continue // the transactions in a copy are the source's
+				continue // the transactions in a mirror topic belong to its source
 			}
 			p, err := h.o.Set.ByID(t.ID, int32(i))
 			if err != nil {

@@ -1,8 +1,9 @@
-// Package notify follows the findings over time: it gives their beginnings and ends to the history,
-// and posts messages about them to a webhook.
+// Package notify turns findings into alerts: it records in the event history when findings start
+// and end, and posts notifications about them to a webhook.
 //
-// Package alertstate makes all decisions. The file, the other brokers and each receiver are waited for
-// on separate goroutines or with a time limit, because any of them may be the trouble to be told.
+// Package alertstate makes all decisions, and this package does the I/O. It waits for the state
+// file, the other brokers and the webhook on separate goroutines or with a timeout, because any of
+// them may be the failure that must be reported.
 package notify
 
 import (
@@ -29,13 +30,14 @@ import (
 )
 
 const (
-	// shutdownGrace is how long a broker that stops waits for an answer that is under way. Without the
-	// answer, the next controller must repeat the message.
+	// shutdownGrace is how long a stopping broker waits for the response to a webhook request in
+	// flight. Without the response, the next controller must repeat the message.
 	shutdownGrace = time.Second
-	// slowResponse is the time after which a missing answer counts as a failure.
+	// slowResponse is the time after which a missing response counts as a failure.
 	slowResponse      = 5 * time.Second
 	heartbeatInterval = time.Minute
-	// textOnlyAfter is how often a message must be refused before its other fields are left out.
+	// textOnlyAfter is how many times a message must be rejected before its text is tried without
+	// the other fields.
 	textOnlyAfter = 2
 )
 
@@ -48,15 +50,16 @@ type Options struct {
 	Net                vnet.Net // nil: the real network
 	Dir                string   // the data directory
 	View               func() alertstate.View
-	Peers              func() []metadata.BrokerID // the other brokers that have wire.ExchangeAlerts
+	Peers              func() []metadata.BrokerID // the other brokers that support wire.ExchangeAlerts
 	Link               wire.Caller
-	Record             func(alertstate.Change) // must not wait
+	Record             func(alertstate.Change) // must not block
 	Wall               func() time.Time
 	Failures           *taskhealth.Tracker
 	Logger             *slog.Logger
 }
 
-// Service is one broker's part. If it is not run, it still answers the other brokers, from memory.
+// Service is one broker's part of alerting. If it is not run, it still responds to the other
+// brokers, from memory.
 type Service struct {
 	o             Options
 	client        *http.Client
@@ -82,17 +85,18 @@ func New(o Options) *Service {
 	return s
 }
 
-// locked uses the ledger.
+// locked calls use with the tracker, under the lock.
 func locked[T any](s *Service, use func(*alertstate.Tracker) T) T {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return use(s.tracker)
 }
 
-// RunStateWriter writes the state to its file until ctx ends. It must outlast Run and the calls of PeerAPI.
+// RunStateWriter writes the state to its file until ctx ends. It must stop after Run and after the
+// last call of PeerAPI.
 func (s *Service) RunStateWriter(ctx context.Context) error { return s.file.run(ctx) }
 
-// Observe takes the result of an examination. It does not wait.
+// Observe takes the result of a health check. It does not block.
 func (s *Service) Observe(r health.Result) {
 	if !s.isController() {
 		return
@@ -111,7 +115,7 @@ func (s *Service) isController() bool {
 	return v.Ready && v.IsController
 }
 
-// Run follows the findings and sends the messages until ctx ends.
+// Run tracks the findings and sends the notifications until ctx ends.
 func (s *Service) Run(ctx context.Context) error {
 	var requests sync.WaitGroup
 	if s.o.Config.HeartbeatURL != "" {
@@ -129,7 +133,7 @@ func (s *Service) Run(ctx context.Context) error {
 			timeutil.SleepOrWake(ctx.Done(), s.wake, timeutil.UntilTick(time.Now(), time.Second))
 			continue
 		}
-		responses := s.exchange(context.WithoutCancel(ctx)) // it may carry the news of a delivery
+		responses := s.exchange(context.WithoutCancel(ctx)) // it may report a completed delivery
 		if ctx.Err() != nil {
 			break
 		}
@@ -165,7 +169,8 @@ func (s *Service) deliver(ctx context.Context, work taskhealth.Task, d alertstat
 	timeutil.Wake(s.wake)
 }
 
-// sendHeartbeats sends one after a pause only if an examination has succeeded since the last one.
+// sendHeartbeats posts to the heartbeat URL periodically, but only if a health check has succeeded
+// since the last heartbeat.
 func (s *Service) sendHeartbeats(ctx context.Context) {
 	work := taskhealth.Task{
 		Kind: taskhealth.Notifications, Name: config.HeartbeatURL, Owner: taskhealth.While(s.isController),
@@ -190,7 +195,7 @@ func (s *Service) sendHeartbeats(ctx context.Context) {
 }
 
 // API returns the route of `kctl notify test`. It waits on the caller's own connection, so that a
-// slow receiver holds none of the workers that other requests need.
+// slow webhook holds none of the workers that other requests need.
 func (s *Service) API() protocol.API {
 	return kctlmsg.NotifyTest.Route(func(c *protocol.Call, _ kctlmsg.Empty) {
 		ctx, cancel := context.WithTimeout(c.Ctx(), kctlmsg.NotifyTestTimeout)

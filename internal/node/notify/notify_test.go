@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// newStandalone returns the service of a broker that is a cluster of its own.
+// newStandalone returns the service of a single-broker cluster.
 func newStandalone(fs vfs.FS, c config.Notify) *Service {
 	s := New(Options{
 		ClusterID: "id", Config: c, FS: fs, Dir: "/", Wall: time.Now, Logger: slog.New(slog.DiscardHandler),

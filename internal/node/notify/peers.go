@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// exchangeTimeout leaves a broker the time to give up on its disk.
+// exchangeTimeout leaves a broker enough time to stop waiting for its disk and still respond.
 const exchangeTimeout = storeTimeout + time.Second
 
 // storedStatus returns this broker's status once its state is on the disk.
@@ -27,7 +27,7 @@ func (s *Service) storedStatus() *wire.PbLedger {
 	}
 }
 
-// exchange sends the status to all other brokers, and returns the answers that came.
+// exchange sends the status to all other brokers, and returns the responses that arrived.
 func (s *Service) exchange(ctx context.Context) (responses []alertstate.Status) {
 	own, peers := s.storedStatus(), s.o.Peers()
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)

@@ -14,12 +14,13 @@ import (
 
 const (
 	fileName = "findings.json"
-	// storeTimeout is how long a message waits for a disk, whose failure may be its news.
+	// storeTimeout is how long a message waits for the state to reach the disk. The message may be
+	// about that disk's failure.
 	storeTimeout = time.Second
 	storeRetry   = 5 * time.Second
 )
 
-// stateFile holds the ledger's state in the data directory.
+// stateFile stores the alert state in the data directory.
 type stateFile struct {
 	fs       vfs.FS
 	path     string
@@ -28,7 +29,7 @@ type stateFile struct {
 
 	mu     sync.Mutex
 	wanted []byte
-	tried  chan struct{} // closed after the next attempt to write; nil unless run runs
+	tried  chan struct{} // closed after the next write attempt; nil unless run is running
 }
 
 func newStateFile(fs vfs.FS, dir string, failures *taskhealth.Tracker) *stateFile {
@@ -43,7 +44,7 @@ func (f *stateFile) load(use func([]byte) error) error {
 	return use(content)
 }
 
-// store orders a write. The channel is closed when there is nothing more to wait for.
+// store schedules a write. The returned channel is closed when there is nothing more to wait for.
 func (f *stateFile) store(content []byte) <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -16,10 +16,11 @@ import (
 	"github.com/karstlog/karst/internal/util/vnet"
 )
 
-// postTimeout is long, because a receiver that is given up on may show the message twice.
+// postTimeout is long, because a request that times out is repeated, and the webhook may then show
+// the message twice.
 const postTimeout = 30 * time.Second
 
-// statusError is an answer other than 2xx.
+// statusError is an HTTP response status other than 2xx.
 type statusError int
 
 func (e statusError) Error() string {
@@ -53,8 +54,8 @@ func newClient(n vnet.Net) *http.Client {
 	}
 }
 
-// send posts a message. Some chats answer 400 to JSON with a field that they do not know, so with
-// orText such an answer is followed by the text alone.
+// send posts a message. Some chat services return status 400 for JSON with an unknown field. With
+// orText, send then retries with only the text field.
 func (s *Service) send(ctx context.Context, address string, m alertstate.Message, orText bool) error {
 	err := s.post(ctx, address, m.ID, m)
 	if orText && errors.Is(err, statusError(http.StatusBadRequest)) {
@@ -63,8 +64,8 @@ func (s *Service) send(ctx context.Context, address string, m alertstate.Message
 	return err
 }
 
-// post makes one request. The address is a secret, so its error quotes neither an error of the
-// libraries nor anything that the receiver has written.
+// post makes one request. The URL is a secret, so the error quotes neither a library's error nor
+// anything from the webhook's response.
 func (s *Service) post(ctx context.Context, address, id string, body any) error {
 	encoded, err := json.Marshal(body)
 	if err != nil {

@@ -31,7 +31,7 @@ func (c Client) MeasureLag(ctx context.Context, leader metadata.BrokerID, places
 	return out
 }
 
-// serveLag answers other brokers for partitions that are led here.
+// serveLag serves other brokers' lag requests for the partitions that this broker leads.
 func (s *Server) serveLag(c *protocol.Call, q kctlmsg.MeasureLagRequest) {
 	a := kctlmsg.MeasureLagResponse{Results: []kctlmsg.LagResult{}}
 	for _, p := range q.Queries {

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// CompactedChecksum asks a partition's leader for the checksum of a compacted log's table (the latest value of
-// each key), to compare it with the local log.
+// CompactedChecksum asks a partition's leader for the checksum of the latest value of each key in a
+// compacted log, to compare it with the local log.
 func (c Client) CompactedChecksum(ctx context.Context, leader metadata.BrokerID, q replica.KeyChecksumRequest,
 ) (replica.KeyChecksumResponse, error) {
 	a, err := wire.LogChecksum.Call(ctx, c.Link, leader, &wire.PbTable{
@@ -41,7 +41,8 @@ func (c Client) CheckStrayCoverage(ctx context.Context, leader metadata.BrokerID
 	return replica.StrayCoverage(a.GetHolding()), err
 }
 
-// LogCompareAPI returns the route for the cluster port that answers CompactedChecksum, CheckStrayCoverage and Replicas.
+// LogCompareAPI returns the route for the cluster port that serves CompactedChecksum,
+// CheckStrayCoverage and the calls of Replicas.
 func LogCompareAPI(set *replica.Set, tables *replica.CompactedComparer) protocol.API {
 	return wire.LogChecksum.Route(func(c *protocol.Call, q *wire.PbTable) {
 		switch {
@@ -93,7 +94,7 @@ func (c Client) Checksum(ctx context.Context, leader metadata.BrokerID, q replic
 	return commitlog.RangeChecksum{From: a.From, To: a.To, CRC: a.CRC, Comparable: a.Whole}, err
 }
 
-// serveChecksum answers other brokers for partitions that are led here.
+// serveChecksum serves other brokers' checksum requests for the partitions that this broker leads.
 func (s *Server) serveChecksum(ctx context.Context, q kctlmsg.ChecksumRequest) kctlmsg.ChecksumResponse {
 	id, err := uuid.Parse(q.TopicID)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 // Replicas asks other brokers about their logs.
 type Replicas struct{ Pool *Pool }
 
-// ask returns replica.ErrUndetermined if the answer has no sample.
+// ask returns replica.ErrUndetermined if the response has no sample.
 func (r Replicas) ask(ctx context.Context, to metadata.BrokerID, q *wire.PbTable) (*wire.PbSample, error) {
 	a, err := wire.LogChecksum.Call(ctx, r.Pool, to, q)
 	switch {

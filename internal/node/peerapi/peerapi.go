@@ -1,5 +1,6 @@
-// Package peerapi has both ends of the calls between brokers that concern partitions: transaction markers, the lag of
-// groups, checksums of logs, and leadership handovers.
+// Package peerapi implements the client and server sides of the calls between brokers that concern
+// partitions: transaction markers, consumer lag, checksums and samples of logs, and leadership
+// handovers. Calls that may block use a Pool, which gives each call its own connection.
 package peerapi
 
 import (
@@ -17,7 +18,7 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// Client calls other brokers. Link is nil on a broker that runs alone.
+// Client calls other brokers. Link is nil on a standalone broker.
 type Client struct{ Link wire.Caller }
 
 // peer is one other broker.
@@ -31,7 +32,7 @@ func (p peer) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, err
 	return p.link.Call(ctx, p.id, req)
 }
 
-// Server answers other brokers.
+// Server serves the calls of other brokers.
 type Server struct {
 	*kctlmsg.Workers
 	set    *replica.Set

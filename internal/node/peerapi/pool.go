@@ -16,10 +16,10 @@ import (
 const maxIdle = 64
 
 // Pool gives each call to another broker a connection of its own. It is for calls that wait for
-// replication, which would hold up the heartbeats on the shared connection. The connections are
-// closed together with the link.
+// replication, which would delay the heartbeats on the shared connection. The connections are
+// closed together with the transport.
 type Pool struct {
-	Link *transport.Transport // nil on a broker that runs alone
+	Link *transport.Transport // nil on a standalone broker
 
 	mu   sync.Mutex
 	idle map[metadata.BrokerID][]*transport.Client

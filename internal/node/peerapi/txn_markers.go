@@ -119,8 +119,8 @@ func (s *Server) serveSync(c *protocol.Call, id string, q *wire.PbTxnSync) {
 	wire.TxnMarkers.Reply(c, a)
 }
 
-// Begin asks the coordinator to add partitions to a transaction. The answer names no reason for a
-// refusal: the caller then decides by itself.
+// Begin asks the coordinator to add partitions to a transaction. The response gives no reason for a
+// rejection, so the caller then determines the outcome locally.
 func (c Txns) Begin(ctx context.Context, broker metadata.BrokerID, b txncoordinator.BeginRequest) (uint64, error) {
 	a, err := wire.BeginTxn.Call(ctx, c.Pool, broker, &wire.PbTxnBegin{
 		Id: b.ID, ProducerId: b.Producer.ID, ProducerEpoch: int32(b.Producer.Epoch), Partitions: encodePartitions(b.Partitions),

@@ -12,7 +12,7 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// SearchMarkers asks a broker for the markers of forgotten transactions.
+// SearchMarkers asks a broker for the markers of transactions that were lost in a metadata rollback.
 func (c Txns) SearchMarkers(ctx context.Context, broker metadata.BrokerID, q txncoordinator.SearchRequest,
 ) (txncoordinator.SearchResponse, error) {
 	search := &wire.PbTxnSearch{Partitions: encodePartitions(q.Partitions), Recovered: q.Recovered}

@@ -1,5 +1,6 @@
-// Package aclrules reads the principals, operations and roles of ACLs, for `kctl acl`, `kctl apply`,
-// kafka-acls and the console.
+// Package aclrules parses the principals, resources, operations and roles of ACLs, for `kctl acl`,
+// `kctl apply`, kafka-acls and the console. Parse turns flags or form fields into Rules, which
+// either expand to the bindings to create or select existing ones.
 package aclrules
 
 import (

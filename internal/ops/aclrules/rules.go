@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// listOfPrincipals matches a list, but no name with commas, such as a certificate's subject.
+// listOfPrincipals matches a list of principals, but not a single name with commas, such as a
+// certificate's subject.
 var listOfPrincipals = lazyregexp.New(`[,;] *(User|Group):`)
 
 // ResourceFlags are the flags that name resources.
@@ -34,7 +35,7 @@ type Rules struct {
 // BoolFlags are the flags without a value.
 type BoolFlags struct {
 	Cluster, Prefix bool
-	// Exact takes every text as it stands, and accepts whatever a broker would store. It can express
+	// Exact takes every value literally, and accepts whatever a broker would store. It can express
 	// the ACLs of other tools, such as one for a group whose name ends in *.
 	Exact bool
 }
@@ -169,7 +170,7 @@ func (r Rules) Bindings() ([]acl.Binding, error) {
 	return all, nil
 }
 
-// checkEffective refuses bindings that a broker would store although they never match.
+// checkEffective rejects bindings that a broker would store although they never match.
 func (r Rules) checkEffective(b acl.Binding) error {
 	switch _, err := netip.ParseAddr(b.Host); {
 	case r.exact:

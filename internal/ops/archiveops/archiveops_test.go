@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// fakeBackup is a point of 100 bytes for each step. Step i has the problem or the error at i, if any.
+// fakeBackup is a backup with 100 bytes for each verification step. Step i returns the problem or
+// the error at i, if any.
 type fakeBackup struct {
 	BackupReader
 	problems []string

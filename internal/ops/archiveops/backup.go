@@ -17,7 +17,8 @@ import (
 
 const pollInterval = 100 * time.Millisecond
 
-// BackupReader reads the backups (restore points) in an object store: through a cluster, or directly.
+// BackupReader reads the backups in an object store. Client does so through a cluster, and
+// DirectReader without one.
 type BackupReader interface {
 	List(context.Context) ([]kctlmsg.Backup, error)
 	// VerifyStep verifies the next part of a backup.
@@ -39,8 +40,8 @@ func (c *Client) List(ctx context.Context) (all []kctlmsg.Backup, _ error) {
 	}
 }
 
-// compareBackups gives the backups of several pages the order of one: oldest first, and those that
-// cannot be read last. Backups with the same metadata differ only in the last part of their names.
+// compareBackups sorts the backups of several pages as within one page: oldest first, and
+// unreadable ones last. Backups with the same metadata differ only in the last part of their names.
 func compareBackups(a, b kctlmsg.Backup) int {
 	if a.Error != "" || b.Error != "" {
 		return cmp.Compare(min(len(a.Error), 1), min(len(b.Error), 1))
@@ -105,7 +106,7 @@ func (c *Client) Delete(ctx context.Context, name string, dryRun bool) (kctlmsg.
 	return a.Backup, err
 }
 
-// BackupState says in one word whether a backup can be restored.
+// BackupState returns one word that indicates whether a backup can be restored.
 func BackupState(p kctlmsg.Backup) string {
 	switch {
 	case p.Error != "":
@@ -116,7 +117,8 @@ func BackupState(p kctlmsg.Backup) string {
 	return "complete"
 }
 
-// BackupLabel is BackupState for people, to whom it matters more that a backup is abandoned.
+// BackupLabel is BackupState for display, where it is more important to show that a backup is
+// abandoned.
 func BackupLabel(p kctlmsg.Backup) string {
 	if p.Abandoned {
 		return "abandoned"
@@ -124,7 +126,7 @@ func BackupLabel(p kctlmsg.Backup) string {
 	return BackupState(p)
 }
 
-// ScheduleText says when backups are made. b may be nil.
+// ScheduleText describes when backups are created. b may be nil.
 func ScheduleText(b *kctlmsg.BackupStatus) string {
 	switch {
 	case b == nil:

@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// BackupChange is Create as a change, which stores the answer in made. A partial backup is an error.
+// BackupChange returns Create as a change, which stores the response in made. A partial backup is
+// an error.
 func (c *Client) BackupChange(keep bool, made *kctlmsg.CreatedBackup, progress func(Progress)) ops.Change {
 	return ops.Change{NoTimeout: true, Apply: func(ctx context.Context) (err error) {
 		if *made, err = c.Create(ctx, keep, progress); err != nil || !made.Backup.Partial {
@@ -24,13 +25,13 @@ func (c *Client) BackupChange(keep bool, made *kctlmsg.CreatedBackup, progress f
 	}}
 }
 
-// RestoreJob is a restore from its plan to its end.
+// RestoreJob holds the request, the plan and the final status of a restore.
 type RestoreJob struct {
 	Request  kctlmsg.RestoreRequest
 	Force    bool // restore although the disks seem too small
 	Progress func(Progress)
 
-	Plan       kctlmsg.RestorePlan   // also set if the restore is refused for lack of room
+	Plan       kctlmsg.RestorePlan   // also set if the restore is rejected as too large for the disks
 	LastStatus kctlmsg.RestoreStatus // the last status that the change has seen
 }
 

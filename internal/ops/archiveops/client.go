@@ -1,11 +1,12 @@
-// Package archiveops holds the operations on the store, backups and restores.
+// Package archiveops implements the client side of the operations on the object store, backups,
+// restores and deleted topics.
 //
 // The brokers do the work and hold all state. No request takes longer than kctlmsg.Timeout, so
-// long work is polled or done in steps, and an operation that was interrupted can be run again.
-// The client's Timeout bounds how long the brokers may fail to answer, not the whole operation.
+// long-running work is polled or done in steps, and an interrupted operation can be run again. The
+// client's Timeout bounds how long the brokers may fail to respond, not the whole operation.
 //
-// The status is the sum of every broker's answer. That needs no call between brokers, and a silent
-// broker shows as unknown.
+// The client assembles the status from the responses of all brokers. That needs no calls between
+// brokers, and the part of an unresponsive broker is shown as unknown.
 package archiveops
 
 import (
@@ -33,10 +34,10 @@ var ErrUnsupported error = &operr.Error{
 // still report what it was waiting for.
 const responseTimeout = kctlmsg.Timeout + ops.ResponseTimeout
 
-// Client reaches a cluster. One goroutine at a time may use it.
+// Client sends the operations to a cluster. It is not safe for concurrent use.
 type Client struct {
 	ops.Client
-	last *kgo.Broker // the broker that answered last; nil: look for the controller
+	last *kgo.Broker // the broker that responded last; nil: look up the controller
 	// throttled is when the object store's throttling first failed the current request, or zero.
 	throttled time.Time
 }
@@ -53,11 +54,11 @@ func Open(c ops.Client) (_ *Client, err error) {
 // Close ends the connections.
 func (c *Client) Close() { c.Kafka.Close() }
 
-// response is the answer to a private request.
+// response is the response to one of Karst's own requests, which can contain a failure.
 type response interface{ AsFailure() kctlmsg.Failure }
 
-// busyResponse can say that a broker is still working on the request. That is no error: the caller
-// shows the progress and repeats the request, for as long as it takes.
+// busyResponse can indicate that a broker is still working on the request. That is not an error:
+// the caller shows the progress and repeats the request, for as long as it takes.
 type busyResponse interface{ Busy() bool }
 
 // call sends a request to the controller, or to any broker while there is no controller. All
@@ -100,8 +101,9 @@ func (c *Client) controller(ctx context.Context, key int16) (*kgo.Broker, error)
 	return c.Kafka.Broker(int(cluster.ControllerID)), nil
 }
 
-// retriable reports whether a request that failed should be repeated. Of the errors that a broker
-// returns, only a timeout is retriable, and the object store's throttling until c.Timeout is over.
+// retriable reports whether a failed request should be repeated. Of the errors that a broker
+// returns, only a timeout is retriable, and throttling by the object store until c.Timeout has
+// elapsed.
 func (c *Client) retriable(err error) bool {
 	if errors.As(err, new(throttledError)) {
 		c.throttled = cmp.Or(c.throttled, time.Now())
@@ -113,8 +115,9 @@ func (c *Client) retriable(err error) bool {
 	return !operr.IsDenied(err)
 }
 
-// rejectionError turns a broker's failure into an error of the right kind. The error does not carry
-// the Kafka code, whose name and advice would mislead: they are not about the object store.
+// rejectionError converts a broker's failure into an error of the right kind. The error does not
+// carry the Kafka code, whose name and advice would be misleading: they are not about the object
+// store.
 func rejectionError(f kctlmsg.Failure) error {
 	if f.Err() == nil {
 		return nil

@@ -107,7 +107,7 @@ func (c *Client) Purge(ctx context.Context, topics []kctlmsg.TopicRef, dryRun bo
 	}
 }
 
-// UndeleteJob is the restore of a deleted topic from its plan to its end.
+// UndeleteJob holds the parameters and the plan for restoring a deleted topic.
 type UndeleteJob struct {
 	Topic    kctlmsg.TopicRef
 	As       string

@@ -16,7 +16,8 @@ import (
 
 const checkFrom = "check --from, and the karst.store.* settings in --config and --set"
 
-// DirectReader reads a store without a cluster, with the code that brokers use. It cannot write.
+// DirectReader reads an object store without a cluster, using the same code as the brokers. It
+// cannot write.
 type DirectReader struct{ store *objstore.Client }
 
 // OpenDirect returns a reader of an object store. It sends no request. The caller closes the
@@ -32,8 +33,8 @@ func OpenDirect(c config.Store, warn func(string)) (*DirectReader, error) {
 // Close ends the connections.
 func (d *DirectReader) Close() { d.store.Close() }
 
-// List implements BackupReader. A location that no cluster has ever written to gives an error and not an
-// empty list, because the URL is probably wrong.
+// List implements BackupReader. For a location that no cluster has ever written to, it returns an
+// error instead of an empty list, because the URL is probably wrong.
 func (d *DirectReader) List(ctx context.Context) ([]kctlmsg.Backup, error) {
 	list, err := backupstore.List(ctx, d.store)
 	if err != nil || len(list) > 0 {

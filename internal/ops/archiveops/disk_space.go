@@ -14,15 +14,15 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// usableSpace is the disk space that a broker can use before it refuses producers.
+// usableSpace is the disk space that a broker can use before it rejects writes from producers.
 type usableSpace struct {
 	broker int32
 	bytes  int64
 }
 
-// CheckDiskSpace refuses the topics of a restore if they cannot fit on the disks, wherever their
-// replicas go. If the free space is unknown it only warns, because the restore of a lost cluster
-// must not wait for that figure.
+// CheckDiskSpace returns an error if the topics of a restore cannot fit on the disks, however their
+// replicas are placed. If the free space is unknown it only warns, because that must not block the
+// restore of a lost cluster.
 func (c *Client) CheckDiskSpace(ctx context.Context, topics []kctlmsg.RestoredTopic) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()

@@ -8,9 +8,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Progress is how far a long operation is.
+// Progress describes how far a long-running operation has progressed.
 type Progress struct {
-	Step        string // what it does now
+	Step        string // the current activity
 	Bytes, Left int64  // the total, and the bytes still to do (negative if unknown)
 	Elapsed     time.Duration
 }

@@ -35,7 +35,7 @@ func (c *Client) CancelRestore(ctx context.Context, id string, dryRun bool) ([]s
 }
 
 // FollowRestore waits until a restore has ended, and returns its last status. The error is nil only
-// if the controller has reported this very restore as done.
+// if the controller has reported the restore with this id as done.
 func (c *Client) FollowRestore(ctx context.Context, id string, progress func(Progress),
 ) (kctlmsg.RestoreStatus, error) {
 	return c.follow(ctx, id, func(ctx context.Context) (*kctlmsg.RestoreStatus, error) {
@@ -99,7 +99,8 @@ func restoreOutcome(r kctlmsg.RestoreStatus) error {
 	}
 }
 
-// UnfinishedRestore is the id of the restore that runs or has failed; "" if there is none.
+// UnfinishedRestore returns the id of the restore that is running or has failed, or "" if there is
+// none.
 func (c *Client) UnfinishedRestore(ctx context.Context) (string, error) {
 	a, err := call(ctx, c, kctlmsg.DescribeArchive, statusOnly)
 	if !a.Restore.Unfinished() {
@@ -116,8 +117,9 @@ func RestoreSubject(r kctlmsg.RestoreStatus) string {
 	return "topic " + r.Topic
 }
 
-// UncheckedNote says what the plan of a restore does not show. A restore starts at once, so it
-// reads no records before it does. from is the URL of another object store, or empty.
+// UncheckedNote returns a note on what the plan of a restore does not check. A restore starts
+// immediately, without reading the records first. from is the URL of another object store, or
+// empty.
 func UncheckedNote(backup, from string) kctlmsg.Note {
 	verify := "kctl backup verify " + humanize.ShellQuote(backup) + " --deep"
 	if from != "" {

@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// ErrNoStore means that no broker has a store.
+// ErrNoStore means that no broker has an object store.
 var ErrNoStore error = &operr.Error{
 	Kind: operr.Precondition, Text: "this cluster has no object store",
 	Advice: "start every broker with the same --store, such as s3://BUCKET/PREFIX or file:///DIR",
@@ -24,9 +24,9 @@ var ErrNoStore error = &operr.Error{
 // electionWait is how long Status waits for a controller.
 const electionWait = 5 * time.Second
 
-// Status asks all live brokers for the status of tiering and backups. It asks again for a while if
-// the answers show a problem that may end by itself. It warns of brokers that do not answer, whose
-// figures are unknown.
+// Status asks all live brokers for the status of tiering and backups. It retries for a while if the
+// responses show a problem that may be transient. It warns of brokers that do not respond, whose
+// values are unknown.
 func (c *Client) Status(ctx context.Context) (health.ArchiveReports, error) {
 	if _, err := call(ctx, c, kctlmsg.DescribeArchive, statusOnly); err != nil {
 		return nil, err // one clear error for a missing permission or Apache Kafka
@@ -48,8 +48,8 @@ func (c *Client) Status(ctx context.Context) (health.ArchiveReports, error) {
 	}
 }
 
-// gracePeriod is how long Status keeps asking before it reports a missing controller or a finding.
-// It is 0 if the answers show neither.
+// gracePeriod returns how long Status retries before it reports a missing controller or a finding.
+// It is 0 if the responses show neither.
 func gracePeriod(a health.ArchiveReports) time.Duration {
 	if a.Store() != "" && a.Backups() == nil {
 		return electionWait
@@ -58,11 +58,11 @@ func gracePeriod(a health.ArchiveReports) time.Duration {
 }
 
 // statusOnly requests the status without the details of any topic: it names a topic that cannot
-// exist, which keeps the answer small.
+// exist, which keeps the response small.
 var statusOnly = kctlmsg.ArchiveRequest{Topic: kctlmsg.HiddenName}
 
-// TopicStatus is the status of one topic with its partitions. It is nil if the topic is not archived, or
-// if no broker tells.
+// TopicStatus returns the archive status of one topic with its partitions. It is nil if the topic
+// is not archived, or if no broker reports it.
 func TopicStatus(ctx context.Context, c ops.Client, name string) *kctlmsg.ArchivedTopic {
 	ids, _ := c.Brokers(ctx) // after an error, no broker is asked
 	reports, _ := c.Optionally().QueryArchive(ctx, ids, kctlmsg.ArchiveRequest{Topic: name})
@@ -72,8 +72,8 @@ func TopicStatus(ctx context.Context, c ops.Client, name string) *kctlmsg.Archiv
 	return nil
 }
 
-// TieredBytes is the size in the store of each tiered topic, or nothing if the cluster does not
-// tell. One broker is enough for it.
+// TieredBytes returns the size of each tiered topic in the object store, or an empty map if the
+// cluster does not report it. It queries only one broker.
 func TieredBytes(ctx context.Context, c ops.Client) map[string]int64 {
 	bytes := map[string]int64{}
 	for _, t := range archivedTopics(ctx, c) {
@@ -84,7 +84,8 @@ func TieredBytes(ctx context.Context, c ops.Client) map[string]int64 {
 	return bytes
 }
 
-// KeptAfterDeletion says what the object store keeps of topics that are deleted now, or nothing.
+// KeptAfterDeletion returns a note for each of the topics whose records would remain in the object
+// store if it were deleted now.
 func KeptAfterDeletion(ctx context.Context, c ops.Client, topics ...string) (notes []string) {
 	for _, t := range archivedTopics(ctx, c) {
 		if t.ArchivedBytes > 0 && slices.Contains(topics, t.Name) {

@@ -1,4 +1,5 @@
-// Package brokerops drains and decommissions brokers.
+// Package brokerops takes brokers out of service. Drain moves a broker's partition leaderships to
+// other brokers. Decommission reassigns its replicas, and then removes it from the cluster.
 package brokerops
 
 import (
@@ -10,7 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// ResponseError turns a broker's answer to a change into an error of the kind that its code says.
+// ResponseError returns err if the request itself has failed. Otherwise it converts the failure in
+// the broker's response, if any, into an error whose kind depends on the error code.
 func ResponseError(err error, f kctlmsg.Failure) error {
 	if err != nil || f.Err() == nil {
 		return err

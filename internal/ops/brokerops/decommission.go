@@ -19,33 +19,33 @@ import (
 // DecommissionFunc sends one request about the decommission of a broker.
 type DecommissionFunc func(kctlmsg.DecommissionRequest) (kctlmsg.DecommissionProgress, error)
 
-// Decommission moves all replicas off a broker and removes it. Its requests are idempotent, so they
-// are repeated after a timeout or a restart.
+// Decommission reassigns all replicas of a broker and then removes the broker. Its requests are
+// idempotent, so they are repeated after a timeout or a restart.
 type Decommission struct {
 	Broker int32
-	// Progress is at first the answer to a dry run, and then the latest answer.
+	// Progress is initially the response to a dry run, and then the latest response.
 	kctlmsg.DecommissionProgress
 	Abandon      []kctlmsg.StrandedReplica
-	MayBeRemoved bool // it may be unregistered already
+	MayBeRemoved bool // the broker may already be unregistered
 
 	Send      DecommissionFunc
 	Remove    func(ctx context.Context, since kctlmsg.DecommissionProgress) error
 	Retriable func(error) bool
-	Report    func() // is called while replicas move
+	Report    func() // is called while replicas are being reassigned
 
-	Total      int  // the replicas to move
-	Unfinished bool // only replicas that cannot move are left
+	Total      int  // the number of replicas to reassign
+	Unfinished bool // only replicas that cannot be reassigned are left
 	removed    bool
 }
 
-// Change returns the decommission. afterRemoval is the last part of its confirmation.
+// Change returns the decommission as a change. afterRemoval is the last part of its confirmation.
 func (e *Decommission) Change(afterRemoval ops.Step) ops.Change {
 	return ops.Change{
 		Losses:       ops.KnownLosses(decommissionEffects(e.Broker, e.DecommissionProgress, e.Abandon)...),
 		ApprovalWord: fmt.Sprint(e.Broker),
 		DryRun: func(context.Context) error {
 			if len(e.Abandon) < len(e.Stranded) {
-				return ops.PartialFailure(1, strandedError(e.Broker, "", e.DecommissionProgress)) // the plan stands
+				return ops.PartialFailure(1, strandedError(e.Broker, "", e.DecommissionProgress)) // the plan is still valid
 			}
 			return nil
 		},
@@ -87,7 +87,8 @@ func (e *Decommission) follow(ctx context.Context) (err error) {
 	return err
 }
 
-// removeIfEmpty removes the broker once it has no replica. It fails if that will never be so.
+// removeIfEmpty removes the broker once it has no replicas. It fails if only replicas that cannot
+// be reassigned are left.
 func (e *Decommission) removeIfEmpty(ctx context.Context) error {
 	e.Total, e.Unfinished = max(e.Total, e.Left), e.Left > 0 && e.Left == e.Stuck
 	switch {
@@ -103,7 +104,7 @@ func (e *Decommission) removeIfEmpty(ctx context.Context) error {
 		if e.MayBeRemoved && isMissing(err) {
 			return nil
 		}
-		e.MayBeRemoved = true // only the answer may be lost
+		e.MayBeRemoved = true // the removal may have succeeded even if its response is lost
 		return err
 	})
 	e.removed = err == nil
@@ -123,26 +124,26 @@ func (e *Decommission) BytesLeft(ctx context.Context, c ops.Client, planned kctl
 	return waiting + left, known
 }
 
-// retry repeats an unanswered request for up to a minute.
+// retry repeats a request that got no response, for up to a minute.
 func (e *Decommission) retry(ctx context.Context, ask func() error) error {
 	return ops.Retry{Retriable: e.Retriable, Backoff: time.Second, Timeout: time.Minute}.Do(ctx, ask)
 }
 
-// step sends one request of the decommission, and repeats it until it is answered. That is
+// step sends one request of the decommission, and repeats it until there is a response. That is
 // safe because the requests are idempotent.
 func (e *Decommission) step(ctx context.Context, q kctlmsg.DecommissionRequest) (p kctlmsg.DecommissionProgress, err error) {
 	err = e.retry(ctx, func() (err error) {
 		p, err = e.Send(q)
 		return err
 	})
-	if isMissing(err) { // it was removed, and no partition names it any more
+	if isMissing(err) { // the broker was removed, and no partition refers to it any more
 		return kctlmsg.DecommissionProgress{}, nil
 	}
 	return p, err
 }
 
-// advance continues a decommission that had come as far as before, unless it has been cancelled. It
-// asks for a change only if one is needed.
+// advance continues a decommission whose last known progress is before, unless it has been
+// cancelled. It requests a change only if one is needed.
 func (e *Decommission) advance(ctx context.Context, before kctlmsg.DecommissionProgress) (kctlmsg.DecommissionProgress, error) {
 	p, err := e.step(ctx, kctlmsg.DecommissionRequest{Status: true})
 	needed := p.Left > p.Reassigning || p.Incarnation != before.Incarnation
@@ -156,8 +157,8 @@ func (e *Decommission) advance(ctx context.Context, before kctlmsg.DecommissionP
 	return p, err
 }
 
-// CancelledError says that a decommission has stopped. With onlyReassignments, the broker may still be
-// draining.
+// CancelledError returns the error for a cancelled decommission. With onlyReassignments, only
+// reassignments were cancelled, and the broker may still be draining.
 func CancelledError(id int32, onlyReassignments bool) error {
 	err := &operr.Error{
 		Kind: operr.Conflict, Text: fmt.Sprintf("the decommission was cancelled; broker %d remains in the cluster", id),
@@ -193,8 +194,9 @@ func strandedError(id int32, prefix string, p kctlmsg.DecommissionProgress) erro
 	}
 }
 
-// WarnOfStraysAndLosses names what waits for a person on a live broker, and would leave the cluster with
-// it: logs that it has set aside for good, and losses that nobody has dismissed.
+// WarnOfStraysAndLosses warns of the items on a live broker that await an operator's decision, and
+// that would leave the cluster with the broker: stray logs that it retains indefinitely, and data
+// loss reports that nobody has dismissed.
 func WarnOfStraysAndLosses(ctx context.Context, c ops.Client, cluster health.Cluster, id int32) {
 	if _, live := cluster.Nodes[id]; !live {
 		return

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// TestDecommissionRetriesAfterLostResponses gives no answer to each question once, the last
-// one after it was carried out.
+// TestDecommissionRetriesAfterLostResponses drops one response to each request, in the case of the
+// last request after it has been executed.
 func TestDecommissionRetriesAfterLostResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked, removed := 0, 0
@@ -48,8 +48,8 @@ func TestDecommissionRetriesAfterLostResponses(t *testing.T) {
 	})
 }
 
-// TestWaitingDecommissionStopsWhenCancelled answers with a series of states, and then as if the
-// broker were empty.
+// TestWaitingDecommissionStopsWhenCancelled responds with a series of states, and then as if the
+// broker had no replicas.
 func TestWaitingDecommissionStopsWhenCancelled(t *testing.T) {
 	type states = []kctlmsg.DecommissionProgress
 	at := func(left, moving int, draining bool, incarnation string) kctlmsg.DecommissionProgress {

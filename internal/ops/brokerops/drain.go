@@ -20,7 +20,7 @@ import (
 type Drain struct {
 	Broker  int32
 	Undo    bool
-	Leaders int // partitions that it still leads, once the change has run
+	Leaders int // partitions that it still leads after the change
 }
 
 // Change returns the drain as a change that is sent to the broker b.
@@ -52,8 +52,8 @@ func (d *Drain) Change(c ops.Client, b kmsg.Requestor) ops.Change {
 	return ch
 }
 
-// DrainObstacles says what a drain waits for: the partitions that the broker leads, and that have no
-// other in-sync replica to take over. It covers the topics that the user may describe.
+// DrainObstacles describes what a drain is waiting for: the partitions that the broker leads, and
+// that have no other in-sync replica to take over. It covers the topics that the user may describe.
 func DrainObstacles(ctx context.Context, c ops.Client, id int32) []string {
 	topics, err := c.Topics(ctx, nil, true)
 	if err != nil {

@@ -1,10 +1,11 @@
-// Package configops has the changes that can delete records: new settings, trims and deletions of
-// topics. Each says first how many records it takes, and which groups have not read them.
+// Package configops implements the changes that can delete records: config changes, trims and topic
+// deletions. Each first reports how many records it deletes, and which groups have not consumed
+// them.
 //
-// The plan uses only Kafka's protocol, with the user's own permissions. That protocol does not show
-// where segments end, so the figures are those of the records that lose their protection: a segment
-// stays while it has a record that is kept. What cannot be measured is called unknown, and counts
-// as a loss.
+// The estimate relies on Kafka's protocol, with the user's own permissions. That protocol does not
+// show segment boundaries, so the counts are those of the records that become eligible for
+// deletion; a segment actually remains while any of its records is retained. Whatever cannot be
+// measured is reported as unknown, and counts as a loss.
 package configops
 
 import (
@@ -25,8 +26,8 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// Change changes settings. accepted gets the changes that the brokers have not refused. created are
-// the topics that the same command creates.
+// Change returns the change that alters settings. The callback accepted receives the alterations
+// that the brokers have not rejected. created are the topics that the same command creates.
 func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alteration),
 	created ...kmsg.CreateTopicsRequestTopic,
 ) ops.Change {
@@ -69,8 +70,9 @@ func validate(ctx context.Context, c ops.Client, changes []ops.Alteration) ([]op
 	return ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: true})
 }
 
-// rejectPartialChange returns an error if the brokers would take a default and refuse a setting that overrides
-// it, or the reverse. The losses and warnings count on both.
+// rejectPartialChange returns an error if the brokers would accept a change to a default and reject
+// a change to a setting that overrides it, or the reverse. The losses and warnings assume that both
+// are applied.
 func rejectPartialChange(ctx context.Context, c ops.Client, changes []ops.Alteration) error {
 	ofOther := func(a ops.Alteration) bool { return a.Resource != changes[0].Resource }
 	if !slices.ContainsFunc(changes, isOfBrokers) || !slices.ContainsFunc(changes, ofOther) {
@@ -91,8 +93,8 @@ func rejectPartialChange(ctx context.Context, c ops.Client, changes []ops.Altera
 
 func isOfBrokers(a ops.Alteration) bool { return a.Resource.Kind == kmsg.ConfigResourceTypeBroker }
 
-// WarnOfUnknown names the values that brokers store without effect: they do not know the setting,
-// or accept it only for the sake of Kafka's tools.
+// WarnOfUnknown warns of values that brokers store without effect: they do not know the setting, or
+// accept it only for compatibility with Kafka's tools.
 func WarnOfUnknown(c ops.Client, changes []ops.Alteration) {
 	for _, a := range changes {
 		switch o, known := config.Lookup(a.Resource.Scope(), a.Key); {
@@ -108,18 +110,19 @@ func WarnOfUnknown(c ops.Client, changes []ops.Alteration) {
 func isTopic(r ops.Resource) bool { return r.Kind == kmsg.ConfigResourceTypeTopic }
 
 const (
-	// planTimeout keeps a cluster in trouble from holding up the change that is meant to free its
+	// planTimeout prevents an unhealthy cluster from delaying the change that is meant to free its
 	// disks.
 	planTimeout = 10 * time.Second
 	maxLines    = 20
 )
 
-// Losses says what the changes would delete now, with a line for each topic.
+// Losses describes what the changes would delete now, with one line for each topic.
 func Losses(ctx context.Context, c ops.Client, changes []ops.Alteration) []string {
 	return append(topicLosses(ctx, c, changes, nil), deadLetterLosses(ctx, c, changes)...)
 }
 
-// topicLosses leaves out what accepted, a subset of the changes, would delete by itself.
+// topicLosses describes the records that the changes would delete. It excludes those that accepted,
+// a subset of the changes, would delete alone.
 func topicLosses(ctx context.Context, c ops.Client, changes, accepted []ops.Alteration) (lines []string) {
 	harmless := func(a ops.Alteration) bool { return !mayShorten(a) }
 	changes = slices.DeleteFunc(slices.Clone(changes), harmless)
@@ -157,17 +160,17 @@ func topicLosses(ctx context.Context, c ops.Client, changes, accepted []ops.Alte
 	return lines
 }
 
-// lossPlanner works out the losses of some changes.
+// lossPlanner estimates the losses of some changes.
 type lossPlanner struct {
 	ops.Client
 	changes []ops.Alteration
-	topics  []kmsg.MetadataResponseTopic // those that the changes may concern, and that the user sees
+	topics  []kmsg.MetadataResponseTopic // those that may be affected, and that the user can see
 	usage   map[string]*ops.Usage        // of those topics; nil until it is needed
 }
 
-// tightenings returns how the changes shorten each topic. Where each broker goes by its own defaults, the
-// strictest counts, since any replica may come to lead. unseen says that a default gets shorter for
-// topics that are hidden from the user.
+// tightenings returns how the changes shorten the retention of each topic. Where each broker uses
+// its own defaults, the strictest result counts, since any replica may become the leader. unseen
+// means that a default gets shorter for topics that are hidden from the user.
 func (p *lossPlanner) tightenings(ctx context.Context) (tightenings map[string]tightening, unseen bool, _ error) {
 	var names []string
 	for _, a := range p.changes {
@@ -218,7 +221,7 @@ func (p *lossPlanner) tightenings(ctx context.Context) (tightenings map[string]t
 				tightenings[name] = tightenings[name].combine(tighteningOf(slices.Concat(v.broker, settings), p.changes, name, id, all))
 			case described:
 				tightenings[name] = tightenings[name].combine(tighteningOf(settings, p.changes, name, id, peersFromTopic(settings)))
-			case shorter: // a change of the topic itself is refused if its settings cannot be read
+			case shorter: // a change of the topic itself is rejected if its settings cannot be read
 				tightenings[name] = tightenings[name].combine(tightening{unknown: true})
 			}
 		}
@@ -242,7 +245,7 @@ type brokerView struct {
 	topics map[string]settings
 }
 
-// describe asks all brokers at once, and fails only if none answers.
+// describe queries all brokers concurrently, and fails only if none responds.
 func (p *lossPlanner) describe(ctx context.Context, brokers []kmsg.MetadataResponseBroker, topics []string,
 ) (map[int32]*brokerView, error) {
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
@@ -287,7 +290,7 @@ func (p *lossPlanner) describe(ctx context.Context, brokers []kmsg.MetadataRespo
 	return views, nil
 }
 
-// ImpliedLosses is Losses without what the stated changes would delete by themselves. The other
+// ImpliedLosses is Losses without the records that the stated changes alone would delete. The other
 // changes are those that the user has only implied, by omitting a setting from a manifest.
 func ImpliedLosses(ctx context.Context, c ops.Client, changes []ops.Alteration, stated func(ops.Alteration) bool,
 ) (lines []string) {

@@ -20,15 +20,16 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// deadLetterTopicOf returns the dead-letter topic that a change gives a group, which may be none.
+// deadLetterTopicOf returns the dead-letter topic that an alteration sets for a group, or "" if it
+// unsets it. ok is false for alterations of other settings.
 func deadLetterTopicOf(a ops.Alteration) (topic string, ok bool) {
 	ok = a.Resource.Scope() == config.ScopeGroup && a.Key == config.DeadLetterTopic
 	return strings.TrimSpace(*cmp.Or(a.To, new(""))), ok
 }
 
-// WarnOfDeadLetters tells if the changes name a dead-letter topic that cannot work. That is no
-// ground to refuse them, because the topic may be the user's next step. created are the topics that
-// the same command creates.
+// WarnOfDeadLetters warns if the changes set a dead-letter topic that cannot be used. That is no
+// reason to reject them, because the user may create or fix the topic next. created are the topics
+// that the same command creates.
 func WarnOfDeadLetters(ctx context.Context, c ops.Client, changes []ops.Alteration,
 	created ...kmsg.CreateTopicsRequestTopic,
 ) {
@@ -56,7 +57,7 @@ func WarnOfDeadLetters(ctx context.Context, c ops.Client, changes []ops.Alterati
 		}
 		conf, known := deadLetterConfig(ctx, c, changes)
 		conf.Topic = topic
-		topics, _ := topicsOf(ctx, c, a.Resource.Name) // otherwise this is left to the diagnosis
+		topics, _ := topicsOf(ctx, c, a.Resource.Name) // after an error, the group's diagnosis reports the problem later
 		read := slices.ContainsFunc(topics, func(t kctlmsg.TopicProgress) bool { return t.Topic == topic })
 		if t := share.CheckDeadLetterTopic(conf, layers, exists, read); t.Fault != "" {
 			s := health.DiagnoseDeadLetterTopic(a.Resource.Name, t)
@@ -68,8 +69,8 @@ func WarnOfDeadLetters(ctx context.Context, c ops.Client, changes []ops.Alterati
 	}
 }
 
-// deadLetterConfig returns the brokers' part of the settings for dead letters as it is after the changes,
-// or the defaults if it is not known.
+// deadLetterConfig returns the brokers' dead-letter settings as they are after the changes, or the
+// defaults if they are unknown.
 func deadLetterConfig(ctx context.Context, c ops.Client, changes []ops.Alteration) (_ config.DeadLetters, known bool) {
 	var described settings
 	if ids, err := c.Brokers(ctx); err == nil && len(ids) > 0 {
@@ -78,7 +79,8 @@ func deadLetterConfig(ctx context.Context, c ops.Client, changes []ops.Alteratio
 	return config.ParseGroup(layersOf(described, changes, "", anyBroker)).Share.DeadLetters, len(described) > 0
 }
 
-// topicsOf returns a group's progress in its topics. whole is false if a part may be missing.
+// topicsOf returns a group's progress in its topics. whole is false if the result may be
+// incomplete.
 func topicsOf(ctx context.Context, c ops.Client, group string) (topics []kctlmsg.TopicProgress, whole bool) {
 	ctx, cancel := context.WithTimeout(ctx, min(ops.ResponseTimeout, c.Timeout/4))
 	defer cancel()
@@ -97,7 +99,8 @@ func mayHaveDeadLetterTopic(ctx context.Context, c ops.Client, group ops.Resourc
 	return err != nil || slices.ContainsFunc(rows, func(r ops.ConfigRow) bool { return r.Value != nil && *r.Value != "" })
 }
 
-// deadLetterLosses names the records that wait for a dead-letter topic which the changes unset.
+// deadLetterLosses describes the failed records that are waiting for a dead-letter topic which the
+// changes unset.
 func deadLetterLosses(ctx context.Context, c ops.Client, changes []ops.Alteration) (lines []string) {
 	for _, a := range changes {
 		if topic, ok := deadLetterTopicOf(a); !ok || topic != "" || !mayHaveDeadLetterTopic(ctx, c, a.Resource) {

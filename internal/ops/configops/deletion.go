@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// Deletion deletes one or more topics. judge gets the outcome of each, as in ops.TopicCreation.
+// Deletion returns the change that deletes one or more topics. onOutcome receives the outcome of
+// each, as in ops.TopicCreation.
 func Deletion(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseTopic,
 	onOutcome func(ops.TopicOutcome) error,
 ) ops.Change {
@@ -37,7 +38,7 @@ func deletion(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseT
 	}
 	undeletable := sync.OnceValues(func() ([]ops.TopicOutcome, error) { return ops.Undeletable(ctx, c, topics) })
 	if notes := archiveops.KeptAfterDeletion(ctx, c, names...); len(notes) > 0 {
-		if rejected, _ := undeletable(); len(rejected) < len(topics) { // or the deletion fails
+		if rejected, _ := undeletable(); len(rejected) < len(topics) { // otherwise the deletion fails
 			for _, note := range notes {
 				c.Warn("%s", note)
 			}

@@ -11,11 +11,13 @@ import (
 	"github.com/karstlog/karst/storage/grace"
 )
 
-// noticeableBytes is the size from which it matters how much of a loss the disks get back.
+// noticeableBytes is the size of a loss from which it is worth reporting the disk space that is
+// freed.
 const noticeableBytes = 256 << 10
 
-// describeFreed returns a clause on the space that a lower retention frees. That can be much less
-// than the size of the records at stake. young has the first offsets that retention.ms keeps.
+// describeFreed returns a clause on the disk space that a lower retention frees. That can be much
+// less than the size of the affected records. firstRetained has the first offsets that retention.ms
+// retains.
 func (l *loss) describeFreed(ctx context.Context, c ops.Client, firstRetained map[ops.TopicPartition]int64) string {
 	if !l.ms.set && !l.bytes.set || l.size < noticeableBytes {
 		return ""

@@ -22,33 +22,35 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// loss is what a cut, a trim or a deletion takes from one topic.
+// loss describes the records that a stricter retention, a trim or a deletion removes from one
+// topic.
 type loss struct {
 	tightening
-	// A trim or a deletion has no cut. It says itself what it does, and takes the whole topic or the
-	// records before some offsets.
+	// A trim or a deletion has no tightening. Instead, action describes it, and it removes either
+	// the whole topic or the records before some offsets.
 	action string
 	whole  bool
 	before map[ops.TopicPartition]int64
 
 	topic     string
-	ranges    []ops.PartitionLog // each End is that of the offsets at stake
+	ranges    []ops.PartitionLog // each End is the end of the affected offsets
 	records   int64
 	size      int64
 	unsized   bool
-	estimated bool  // records can be too few
+	estimated bool  // records may be an underestimate
 	err       error // why the records are unknown
 	unread    []string
-	// hiddenGroups says that groups which are not in unread may not have read the records either.
+	// hiddenGroups means that other groups than those in unread may not have consumed the records
+	// either.
 	hiddenGroups bool
 	freed        string // see describeFreed
 }
 
-// maxConcurrentQueries is how many topics or groups a plan asks about at a time.
+// maxConcurrentQueries is how many topics or groups a plan queries at a time.
 const maxConcurrentQueries = 8
 
-// measure counts the records of some losses, and finds the groups that have not read them. It
-// returns the largest loss first, and leaves out the cuts that take nothing.
+// measure counts the records of some losses, and finds the groups that have not consumed them. It
+// returns the largest loss first, and omits the retention changes that delete nothing.
 func (p *lossPlanner) measure(ctx context.Context, losses []*loss) []*loss {
 	if len(losses) == 0 {
 		return nil
@@ -98,8 +100,8 @@ func WarnOfUnread(ctx context.Context, c ops.Client, topics []string, before map
 	}
 }
 
-// count finds the offsets at stake. It takes the records of a partition to be of equal size, but
-// counts at least those of the segments that would go now.
+// count finds the affected offsets. It assumes that the records of a partition are of equal size,
+// but counts at least those in the segments that would be deleted now.
 func (l *loss) count(ctx context.Context, c ops.Client, sizes ops.Sizes, archived int64) error {
 	if l.unknown {
 		return errors.New("you are not authorized to describe the topic's settings")

@@ -13,8 +13,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// peers are the defaults of the brokers that agree on what is deleted: each goes by the value that
-// keeps most. Without peers, as in Kafka, a broker goes by its own.
+// peers holds the retention defaults of each broker. Karst's brokers agree on what is deleted: all
+// use the default that retains the most. Without peers, as in Kafka, a broker uses its own
+// defaults.
 type peers map[int32]settings
 
 func (all peers) after(changes []ops.Alteration) (out []config.Peer) {
@@ -25,8 +26,9 @@ func (all peers) after(changes []ops.Alteration) (out []config.Peer) {
 	return out
 }
 
-// peersOf returns the defaults of all brokers. One that is down still counts. It has the file of a
-// live one, apart from the differences which that one reports.
+// peersOf returns the defaults of all brokers, including those that are down. A broker that is down
+// is assumed to have the static configuration of a live one, apart from the differences that the
+// live broker reports.
 func (p *lossPlanner) peersOf(ctx context.Context, cluster health.Cluster, views map[int32]*brokerView) peers {
 	live := slices.Min(slices.Collect(maps.Keys(views)))
 	if views[live].broker == nil {
@@ -61,8 +63,8 @@ func (p *lossPlanner) peersOf(ctx context.Context, cluster health.Cluster, views
 	return all
 }
 
-// peersFromTopic returns one peer with the defaults that are in force for a topic. That needs no
-// permission on the cluster, but holds only while no default changes or is uncovered.
+// peersFromTopic returns a single peer whose defaults are a topic's effective values. That needs no
+// permission on the cluster, but is valid only if no default changes and no topic setting is unset.
 func peersFromTopic(topic settings) peers {
 	all := peers{}
 	for _, s := range topic {

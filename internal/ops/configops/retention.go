@@ -39,7 +39,7 @@ func mayShorten(a ops.Alteration) bool {
 	return isOfBrokers(a) && slices.Contains(brokerKeys(), a.Key)
 }
 
-// limit is a retention by time or size. The zero value keeps everything.
+// limit is a retention limit by time or size. The zero value retains everything.
 type limit struct {
 	set bool
 	n   int64
@@ -47,7 +47,8 @@ type limit struct {
 
 func (l limit) below(other limit) bool { return l.set && (!other.set || l.n < other.n) }
 
-// tightening holds the rules that a change makes stricter. The zero value deletes nothing new.
+// tightening holds the retention rules that a change makes stricter. The zero value deletes no
+// additional records.
 type tightening struct {
 	ms, bytes                  limit
 	compacts, untiers, unknown bool
@@ -64,7 +65,8 @@ func (c tightening) combine(other tightening) tightening {
 	return tightening{c.ms, c.bytes, c.compacts || other.compacts, c.untiers || other.untiers, c.unknown || other.unknown}
 }
 
-// settings are described with their synonyms, which show the value that an unset uncovers.
+// settings are described with their synonyms, which show the value that takes effect if a setting
+// is unset.
 type settings = []kmsg.DescribeConfigsResponseResourceConfig
 
 // layersOf returns the settings that one broker has for a topic after the changes.
@@ -106,7 +108,7 @@ func layersOf(described settings, changes []ops.Alteration, name string, broker 
 	return l
 }
 
-// tighteningOf compares what one broker keeps of a topic before and after the changes.
+// tighteningOf compares a topic's retention on one broker before and after the changes.
 func tighteningOf(described settings, changes []ops.Alteration, topic string, broker int32, all peers) (c tightening) {
 	policyAfter := func(changes []ops.Alteration) policy {
 		l := layersOf(described, changes, topic, broker)
@@ -124,7 +126,7 @@ func tighteningOf(described settings, changes []ops.Alteration, topic string, br
 	return c
 }
 
-// policy says what a topic keeps.
+// policy is the effective retention and compaction policy of a topic.
 type policy struct {
 	ms, bytes, uncompacted limit
 	tiered                 bool
@@ -136,7 +138,7 @@ func policyOf(l config.Layers) policy {
 		return v.Value
 	}
 	under := func(cleanup, key string) limit {
-		n, err := strconv.ParseInt(value(key), 10, 64) // the brokers refuse what is no number
+		n, err := strconv.ParseInt(value(key), 10, 64) // the brokers reject values that are not numbers
 		return limit{err == nil && n >= 0 && strings.Contains(value(cleanupPolicy), cleanup), n}
 	}
 	return policy{

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// warnOfLongWaits tells at once if a share group's new settings put its records at risk. If the
-// group cannot be measured, that is left to its diagnosis.
+// warnOfLongWaits warns immediately if a share group's new settings put its records at risk. If the
+// group cannot be measured now, its diagnosis reports the risk later.
 func warnOfLongWaits(ctx context.Context, c ops.Client, changes []ops.Alteration) {
 	q := kctlmsg.LagsRequest{Progress: true}
 	for _, a := range changes {

@@ -22,8 +22,9 @@ type TrimRow struct {
 	Status   string
 }
 
-// Trim deletes the records of a topic before a position. The change keeps the rows up to date. It
-// has no Confirm, because a leader answers when its replicas have followed.
+// Trim returns the change that deletes the records of a topic before a position. The change keeps
+// the rows up to date. It has no Confirm, because a leader responds only when its followers have
+// advanced their log start offsets.
 func Trim(ctx context.Context, c ops.Client, topic string, where ops.Position) ([]TrimRow, ops.Change, error) {
 	topics, err := c.Topics(ctx, []string{topic}, true)
 	if err == nil {
@@ -64,7 +65,7 @@ func Trim(ctx context.Context, c ops.Client, topic string, where ops.Position) (
 			return nil
 		},
 		Apply: func(ctx context.Context) error {
-			// DeleteRecords has no topic id, and the user may have spent a long time at the question.
+			// DeleteRecords has no topic id, and the user may have spent a long time at the prompt.
 			if now, err := c.Topics(ctx, []string{topic}, true); err == nil && now[0].TopicID != topics[0].TopicID {
 				return operr.Wrap("topic "+topic, ops.ErrRecreated)
 			}
@@ -73,8 +74,8 @@ func Trim(ctx context.Context, c ops.Client, topic string, where ops.Position) (
 	}, nil
 }
 
-// checkTrimmable returns an error for a topic that the brokers would refuse to trim, so that a dry run
-// fails too. The error says how to free space instead.
+// checkTrimmable returns an error for a topic that the brokers would not trim, so that a dry run
+// fails too. The error explains how to free space instead.
 func checkTrimmable(t kmsg.MetadataResponseTopic, policy []ops.ConfigRow) error {
 	if t.IsInternal {
 		return &operr.Error{
@@ -145,7 +146,7 @@ func trim(ctx context.Context, c ops.Client, rows []TrimRow) error {
 	return operr.Join(errs...)
 }
 
-// freedByTrim says how much space a trim will free, and when.
+// freedByTrim describes how much disk space a trim will free, and when.
 func freedByTrim(ctx context.Context, c ops.Client, topic string, rows []TrimRow) string {
 	starts := map[int32]int64{}
 	for _, r := range rows {

@@ -15,8 +15,9 @@ import (
 // anyBroker stands for the broker that happened to describe a topic.
 const anyBroker = -1
 
-// ValuesForOmitted is controller.ConfigsKeptOnReplace for a client. It warns where its choice is weaker than the topic's
-// own value.
+// ValuesForOmitted is the client side of controller.ConfigsKeptOnReplace: it returns the settings that a topic
+// keeps when a full replacement omits them. It warns where such a value is less safe than the
+// topic's current one.
 func ValuesForOmitted(ctx context.Context, c ops.Client, topic string, named []string) (map[string]string, error) {
 	described, err := describe(ctx, c, ops.TopicResource(topic))
 	l := layersOf(described, nil, "", anyBroker)
@@ -29,7 +30,8 @@ func ValuesForOmitted(ctx context.Context, c ops.Client, topic string, named []s
 	return chosen, operr.Wrap("topic "+topic, err)
 }
 
-// WarnOfWeakening names the protections that are lost by an unset. Call it before the change.
+// WarnOfWeakening warns if unsetting a setting reduces data safety or security. Call it before the
+// change.
 func WarnOfWeakening(ctx context.Context, c ops.Client, changes []ops.Alteration) {
 	// A broker that hangs must not use up the time of the change.
 	brief, cancel := context.WithTimeout(ctx, min(planTimeout, c.Timeout/4))
@@ -53,7 +55,8 @@ func WarnOfWeakening(ctx context.Context, c ops.Client, changes []ops.Alteration
 	}
 }
 
-// weakeningOfBrokers asks each broker that is concerned, because each falls back to its own file.
+// weakeningOfBrokers queries each affected broker, because each falls back to its own configuration
+// file.
 func weakeningOfBrokers(ctx context.Context, c ops.Client, a ops.Alteration, all []ops.Alteration) (string, error) {
 	ids, failure := c.Brokers(ctx)
 	for _, id := range ids {
@@ -70,7 +73,8 @@ func weakeningOfBrokers(ctx context.Context, c ops.Client, a ops.Alteration, all
 	return "", failure
 }
 
-// weakening is config.DescribeWeakening for the unset a, which is made together with all other changes.
+// weakening is config.DescribeWeakening for the alteration a, which unsets a setting and is applied
+// together with all other changes.
 func weakening(ctx context.Context, c ops.Client, a ops.Alteration, all []ops.Alteration, broker int32) (string, error) {
 	described, err := describe(ctx, c, a.Resource)
 	if err != nil {

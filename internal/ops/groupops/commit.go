@@ -28,7 +28,7 @@ func ChangesByGroup(changes []OffsetChange) map[string][]*OffsetChange {
 // change the first group.
 func RequireNoMembers(ctx context.Context, c ops.Client, groups []string) error {
 	return operr.ForEach(groups, func(group string) error {
-		if n, _ := CountMembers(ctx, c, group); n > 0 { // the commit reports a group that cannot be reached
+		if n, _ := CountMembers(ctx, c, group); n > 0 { // the commit reports an unreachable group
 			return hasMembersError(group, nil)
 		}
 		return nil
@@ -48,7 +48,7 @@ func hasMembersError(group string, cause error) error {
 func CommitChanges(ctx context.Context, c ops.Client, changes []OffsetChange) error {
 	byGroup := ChangesByGroup(changes)
 	return operr.ForEach(slices.Sorted(maps.Keys(byGroup)), func(group string) error {
-		var first error // every move needs its status, so a failure does not end the loop
+		var first error // every change needs a status, so a failure does not end the loop
 		size := func(m *OffsetChange) int { return len(group) + len(m.Topic) + len(m.metadata) }
 		for _, some := range ops.Chunks(byGroup[group], size) {
 			first = cmp.Or(first, commitGroup(ctx, c, group, some))
@@ -92,8 +92,9 @@ func commitGroup(ctx context.Context, c ops.Client, group string, changes []*Off
 	return operr.Wrap("group "+group, err)
 }
 
-// Commit gives groups new offsets, and sets the status of each move. A dry run only warns of
-// members, since people plan a reset before they stop their consumers.
+// Commit returns the change that commits new offsets for groups, and sets the status of each
+// OffsetChange. A dry run only warns of active members, since users plan a reset before they stop
+// their consumers.
 func Commit(c ops.Client, changes []OffsetChange) ops.Change {
 	groups := slices.Sorted(maps.Keys(ChangesByGroup(changes)))
 	return ops.Change{
@@ -117,8 +118,8 @@ func Commit(c ops.Client, changes []OffsetChange) ops.Change {
 	}
 }
 
-// warnOfUnseenConsumers names a group for which a consumer that is no member has just committed. Only
-// Karst reports that. A change of many groups does not ask.
+// warnOfUnseenConsumers warns if a consumer that is not a member has just committed offsets for the
+// group. Only Karst reports that. The check is skipped if several groups change.
 func warnOfUnseenConsumers(ctx context.Context, c ops.Client, groups []string) {
 	if len(groups) != 1 {
 		return

@@ -24,13 +24,13 @@ func Delete(ctx context.Context, c ops.Client, names ...string) map[string]error
 	return out
 }
 
-// Deletion deletes groups. accepted gets each that is not refused; with ifExists, also the missing
-// ones.
+// Deletion returns the change that deletes groups. The callback accepted receives each group whose
+// deletion is not rejected, and with ifExists also the groups that do not exist.
 func Deletion(c ops.Client, names []string, ifExists bool, accepted func(name string, exists bool)) ops.Change {
 	var listed kadm.ListedGroups // once, because each DescribeGroups lists all groups
 	predict := func(ctx context.Context, name string) error {
 		if listed == nil && len(names) > 1 {
-			listed, _ = ListGroups(ctx, c) // DescribeGroups tells of a failure
+			listed, _ = ListGroups(ctx, c) // DescribeGroups reports any failure
 		}
 		var groups []ConsumerGroup
 		var err error

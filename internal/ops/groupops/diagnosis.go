@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Explain fills in the field Diagnosis of groups whose lag is measured: sentences on how each group
-// progresses. It uses the coordinators' observations, which only Karst has. Without them it uses
-// only the lag and the members, sets DiagnosisMissing, and warns.
+// Explain fills in the Diagnosis of groups whose lag has been measured: sentences on how each group
+// is progressing. It uses the coordinators' observations, which only Karst has. Without them it
+// uses only the lag and the members, sets DiagnosisMissing, and warns.
 func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	var names []string
 	for _, g := range groups {
@@ -25,7 +25,7 @@ func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	if len(names) == 0 {
 		return
 	}
-	// The timeout is doubled because the broker queries other brokers before it answers.
+	// The timeout is doubled because the broker queries other brokers before it responds.
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
 	missing, broker := "the group's coordinator is loading, busy or unreachable", groups[0].Coordinator
@@ -87,8 +87,8 @@ func (g *ConsumerGroup) progress(now time.Time) kctlmsg.GroupProgress {
 	return out
 }
 
-// LossText returns what Explain has found about records that the group cannot finish, or "". A lag
-// of 0 does not show them.
+// LossText returns the part of the diagnosis that concerns records which the group has lost,
+// discarded or cannot dead-letter, or "". A lag of 0 does not reveal them.
 func (g *ConsumerGroup) LossText() string {
 	var texts []string
 	for _, s := range g.Diagnosis {

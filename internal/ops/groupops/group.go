@@ -1,4 +1,12 @@
-// Package groupops describes groups of every type, measures their lag and changes their offsets.
+// Package groupops describes classic, consumer, share and streams groups, measures their lag and
+// changes their offsets.
+//
+// DescribeGroups returns the state and the members of groups. LagMeter adds their offsets and lag,
+// and Explain a diagnosis. Karst's coordinators supply most measurements; where they do not, as
+// with Apache Kafka, the client measures through Kafka's protocol.
+//
+// A reset or an import is first planned as a list of OffsetChange values. Commit applies them to a
+// group without members, and CommitLive to a group whose consumers are running.
 package groupops
 
 import (
@@ -41,7 +49,7 @@ func (g *ConsumerGroup) SetRates(before *ConsumerGroup, took time.Duration) {
 // ConsumerGroup is a group as its coordinator shows it.
 type ConsumerGroup struct {
 	ID           string
-	Kind         string // one of Types; "" when the broker is too old to tell
+	Kind         string // one of Types; "" if the broker is too old to report it
 	State        string
 	ProtocolType string
 	Assignor     string
@@ -56,8 +64,8 @@ type ConsumerGroup struct {
 	Changelogs   []string           // topics that are excluded from the totals; see lag.TopicUse.IsChangelog
 	FormerTopics []string           // also excluded: the group has stopped consuming them
 	Diagnosis    []health.Diagnosis // the most urgent first; see Explain
-	// DiagnosisMissing says why the coordinator's observations are not part of Diagnosis, and RebalancesMissing
-	// why Rebalances is unknown. They are empty if nothing is missing.
+	// DiagnosisMissing explains why the coordinator's observations are not part of Diagnosis, and
+	// RebalancesMissing why Rebalances is unknown. They are empty if nothing is missing.
 	DiagnosisMissing, RebalancesMissing string
 
 	subscriptions []string // see subscribedTopics

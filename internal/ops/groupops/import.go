@@ -51,8 +51,8 @@ func (f OffsetsFile) ForGroup(group string) (map[ops.TopicPartition]SavedOffset,
 	return out, nil
 }
 
-// WarnOfOtherGroups names the rows that an import for these groups leaves out, since their group may be
-// misspelt.
+// WarnOfOtherGroups warns of the rows that an import for these groups skips, since their group may
+// be misspelt.
 func (f OffsetsFile) WarnOfOtherGroups(c ops.Client, groups []string) {
 	others := maps.Clone(f)
 	delete(others, "")

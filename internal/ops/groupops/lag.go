@@ -23,7 +23,7 @@ type GroupPartition struct {
 	Committed   *int64        `json:"committed"`
 	LeaderEpoch int32         `json:"leader_epoch"`
 	Metadata    string        `json:"metadata"`
-	CommittedAt *string       `json:"committed_at"` // null: the coordinator does not tell
+	CommittedAt *string       `json:"committed_at"` // null: the coordinator does not report it
 	Start       *int64        `json:"start"`
 	End         *int64        `json:"end"`
 	Lag         *int64        `json:"lag"`
@@ -31,12 +31,12 @@ type GroupPartition struct {
 	Member      *string       `json:"member_id"`
 	Client      *string       `json:"client_id"`
 	Host        *string       `json:"host"`
-	Waiting     *int64        `json:"waiting"` // this and the next two: null unless a share group's leader tells
+	Waiting     *int64        `json:"waiting"` // this and the next two: null unless reported for a share group
 	Discarded   *int64        `json:"given_up"`
 	WindowFull  *bool         `json:"window_full"`
 	exists      bool          // false for an offset left over from a deleted topic
 	Rate        *float64      `json:"-"` // records consumed per second between two samples
-	at          *lag.Position // nil if the leader has not answered
+	at          *lag.Position // nil if the leader has not responded
 	upperBound  bool          // Discarded is an upper bound
 }
 
@@ -91,7 +91,10 @@ func (m *LagMeter) fillPartitions(ctx context.Context, c ops.Client,
 	return late, nil
 }
 
-// measuredPartitions returns the partitions in which the coordinator has found the time lag.
+// measuredPartitions returns the partitions in which the coordinator has found the time lag. In the
+// others, the client fetches records to measure the time lag itself. That happens with Apache
+// Kafka, in a partition without a committed offset, and if the next record has no timestamp or
+// exists only in the object store.
 func measuredPartitions(report kctlmsg.Group) map[ops.TopicPartition]bool {
 	measured := map[ops.TopicPartition]bool{}
 	for _, r := range report.Partitions {
@@ -203,7 +206,7 @@ func addMissingPartitions(out []GroupPartition, counts map[string]int32) []Group
 	return out
 }
 
-// CaughtUp reports whether the group is known to have had all records of the partition.
+// CaughtUp reports whether the group is known to have consumed all records of the partition.
 func (p GroupPartition) CaughtUp() bool { return p.at != nil && p.at.Behind() == 0 }
 
 // offsetKey is a group's offset in a partition.
@@ -216,8 +219,8 @@ func (p GroupPartition) offsetKey() offsetKey {
 	return offsetKey{p.topicPartition(), orUnknown(p.Committed)}
 }
 
-// setPosition fills in the row's figures. If it has a Lag already, that is the broker's, which
-// leaves out what a share group has finished out of order.
+// setPosition fills in the row's offsets and lag. If Lag is already set, it comes from the broker,
+// and excludes the records that a share group has acknowledged out of order.
 func (p *GroupPartition) setPosition(at lag.Position, now time.Time) {
 	if p.Lag != nil {
 		at.Done = max(0, at.OffsetLag()-*p.Lag)
@@ -231,9 +234,9 @@ func (p *GroupPartition) setPosition(at lag.Position, now time.Time) {
 	}
 }
 
-// applyReport prefers the coordinator's measurement to this client's, because it needs no permission
-// to read the topic, and uses the clock that the console and the metrics use. If the coordinator
-// has not found the next record, this client's search counts.
+// applyReport prefers the coordinator's measurement to this client's, because it needs no
+// permission to read the topic, and uses the same clock as the console and the metrics. If the
+// coordinator has not found the next record, the result of this client's search is used.
 func (p *GroupPartition) applyReport(r kctlmsg.GroupLag, now time.Time) {
 	searched := p.at != nil && !p.at.Searching() && r.RewindTo == nil
 	queue := lag.NewShareQueue(r.Deferred)

@@ -10,9 +10,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// LagMeter measures the lag of groups. It asks their coordinators first, and reads records only where
-// those report no time lag. A caller that polls reuses one LagMeter, which then does not repeat a search
-// from an unchanged position. The zero value is ready for use.
+// LagMeter measures the lag of groups. It queries their coordinators first, and reads records only
+// where those report no time lag. A caller that polls reuses one LagMeter, which then does not
+// repeat a search from an unchanged position. The zero value is ready for use.
 type LagMeter struct {
 	// TotalsOnly skips the search in changelog topics, whose partitions then have no time lag.
 	TotalsOnly bool
@@ -35,7 +35,8 @@ func (m *LagMeter) Groups(ctx context.Context, c ops.Client, names []string) ([]
 	if err != nil {
 		return nil, err
 	}
-	// A verdict must wait for a slow coordinator, because only it knows about retries and reused offsets.
+	// A lag check must wait for a slow coordinator, because only the coordinator knows about
+	// retries and reused offsets.
 	reports := askCoordinators(ctx, c, late)
 	for i := range groups {
 		if r, ok := reports[groups[i].ID]; ok {

@@ -12,10 +12,11 @@ import (
 	"github.com/karstlog/karst/internal/security/acl"
 )
 
-// fetchBytes is what one fetch of a search reads of a partition.
+// fetchBytes limits how much one fetch of a search reads from a partition.
 const fetchBytes = 512 << 10
 
-// search is the state of a client's search for one next record.
+// search is the state of the client's search for a group's next record in one partition. The
+// timestamp of that record gives the time lag.
 type search struct {
 	log      ops.PartitionLog
 	at       lag.Position
@@ -37,9 +38,9 @@ func newSearch(committed int64, log ops.PartitionLog, earlier *search) *search {
 // pending reports whether the search has neither a result nor reached its limit.
 func (s *search) pending() bool { return s.at.Searching() && s.read < lag.SearchBytes }
 
-// isValidFor reports whether the result is still valid for a log. New records matter only if the search
-// ended at the log end or in an open transaction. A client cannot see compaction, which can only
-// make the remembered lag too large.
+// isValidFor reports whether the result is still valid for a log. New records matter only if the
+// search ended at the log end or in an open transaction. A client cannot detect compaction, which
+// can only make the cached lag too large.
 func (s *search) isValidFor(log ops.PartitionLog) bool {
 	next := s.at.Next
 	if s.pending() || log.ID != s.log.ID || log.Epoch != s.log.Epoch || log.Start > next.Offset {
@@ -48,7 +49,7 @@ func (s *search) isValidFor(log ops.PartitionLog) bool {
 	return log.End == s.log.End || log.End > s.log.End && next.Offset < s.log.End && !s.reread
 }
 
-// findNextRecords gives each pending search the batches that it needs. A search stays unfinished if
+// findNextRecords fetches the batches that each pending search needs. A search stays unfinished if
 // the partition cannot be read.
 func findNextRecords(ctx context.Context, c ops.Client, all map[offsetKey]*search) {
 	topics := map[string]bool{}
@@ -79,8 +80,8 @@ func findNextRecords(ctx context.Context, c ops.Client, all map[offsetKey]*searc
 	}
 }
 
-// runSearches fetches from one leader until no search gets further. It reports whether the leader
-// has answered.
+// runSearches fetches from one leader until no search makes progress. It reports whether the leader
+// has responded.
 func runSearches(ctx context.Context, r logread.Reader, all []*search) bool {
 	// A fetch can name a partition only once, so groups at different offsets of one partition need
 	// several rounds of fetches.

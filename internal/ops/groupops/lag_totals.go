@@ -17,9 +17,9 @@ import (
 // manyGroups is the number of groups above which one measurement of the whole cluster is cheaper than asking for each.
 const manyGroups = 100
 
-// FillTotals finds the total lag of groups. It takes the lag from the brokers' read model where it
-// can, and measures the other groups through Kafka's protocol. That is needed with Apache Kafka, or
-// a leader that does not answer.
+// FillTotals finds the total lag of groups. It takes the lag from the brokers' own measurements
+// where it can, and measures the other groups through Kafka's protocol. That is needed with Apache
+// Kafka, or if a leader does not respond.
 func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error {
 	var lags kctlmsg.Lags
 	if len(groups) > manyGroups {
@@ -46,7 +46,7 @@ func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error
 	meter := LagMeter{TotalsOnly: true}
 	_, err := meter.fillPartitions(ctx, c, rest) // a list does not wait for a slow coordinator
 	for j, i := range at {
-		if err != nil && rest[j].Diagnosis == nil { // or it would seem to have nothing to read
+		if err != nil && rest[j].Diagnosis == nil { // otherwise the group would seem to have no lag
 			rest[j].Diagnosis = []health.Diagnosis{
 				{Reason: health.ReasonUnknown, Severity: health.Info, Text: "The group's lag could not be measured."},
 			}
@@ -56,7 +56,8 @@ func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error
 	return err
 }
 
-// addOmittedGroups asks the coordinators by name for the groups that their budget has not reached.
+// addOmittedGroups asks the coordinators by name for the groups that they omitted when their budget
+// was exhausted.
 func addOmittedGroups(ctx context.Context, c ops.Client, lags *kctlmsg.Lags, groups []ConsumerGroup) {
 	const perRequest = 500
 	byCoordinator := map[int32][]string{}
@@ -78,7 +79,8 @@ func addOmittedGroups(ctx context.Context, c ops.Client, lags *kctlmsg.Lags, gro
 	}
 }
 
-// total combines a figure of the CountedPartitions partitions. It leaves out the offsets of deleted topics.
+// total combines a value of each of the CountedPartitions. It ignores the offsets of deleted
+// topics.
 func (g *ConsumerGroup) total(value func(GroupPartition) int64) (t lag.Total) {
 	for _, p := range g.CountedPartitions() {
 		if p.at != nil {
@@ -90,18 +92,19 @@ func (g *ConsumerGroup) total(value func(GroupPartition) int64) (t lag.Total) {
 	return t
 }
 
-// Lag sums the partitions' differences of offsets. It is nil if it is unknown; see lag.Total.
+// Lag returns the sum of the partitions' lags in offsets, or nil if it is unknown; see lag.Total.
 func (g *ConsumerGroup) Lag() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.OffsetLag() }).Sum())
 }
 
-// EffectiveLag is Lag without the offsets before each next record that hold nothing for the group.
-// Verdicts go by this figure.
+// EffectiveLag is Lag without the offsets before each partition's next record, which hold nothing
+// that the group would consume. Lag checks are based on this value.
 func (g *ConsumerGroup) EffectiveLag() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.Behind() }).Sum())
 }
 
-// DueLag is Behind without the records that wait as a share group's settings order. Alarms go by it.
+// DueLag is EffectiveLag without the records that a share group's settings delay on purpose. Alerts
+// are based on this value.
 func (g *ConsumerGroup) DueLag() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.Behind() - p.at.Waiting() }).Sum())
 }
@@ -111,7 +114,8 @@ func (g *ConsumerGroup) Waiting() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.Waiting) }).Sum())
 }
 
-// Discarded counts the records that a share group has given up, or is nil like Lag.
+// Discarded counts the records that a share group has discarded without processing them, or is nil
+// like Lag.
 func (g *ConsumerGroup) Discarded() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.Discarded) }).Sum())
 }
@@ -138,7 +142,7 @@ func (g *ConsumerGroup) ages() lag.Total {
 	})
 }
 
-// UntimedLag counts the records of Behind that are in the partitions which TimeLag omits.
+// UntimedLag returns the part of EffectiveLag that is in the partitions which TimeLag omits.
 func (g *ConsumerGroup) UntimedLag() (records int64) {
 	counts := g.countsInTimeLag()
 	for _, p := range g.CountedPartitions() {
@@ -198,8 +202,8 @@ func (g *ConsumerGroup) UnmeasuredText() string {
 	return strings.Join(where, " and ")
 }
 
-// Uncertainty says why the group may be further behind than its figures show, in words that follow its
-// name. It is empty if Behind is known in full, and with inTime, if TimeLag is too.
+// Uncertainty explains why the group's lag may be larger than measured, as a phrase that follows
+// the group's name. It is empty if EffectiveLag is fully known and, with inTime, TimeLag is too.
 func (g *ConsumerGroup) Uncertainty(inTime bool) string {
 	switch {
 	case g.Unmeasured() > 0:

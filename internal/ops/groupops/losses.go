@@ -16,13 +16,14 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Loss is what a group has lost of one topic, and has gone past.
+// Loss describes the records of one topic that were deleted before a group consumed them, and that
+// the group has since passed.
 type Loss struct {
 	Group, Topic string
 	kctlmsg.MissedRecords
 }
 
-// storedProgress asks a group's coordinator what it knows of the group's past.
+// storedProgress fetches the progress history that a group's coordinator has recorded.
 func storedProgress(ctx context.Context, c ops.Client, group string) (none kctlmsg.GroupProgress, _ error) {
 	groups, err := DescribeGroups(ctx, c, []string{group})
 	if err != nil {
@@ -39,7 +40,8 @@ func storedProgress(ctx context.Context, c ops.Client, group string) (none kctlm
 // Losses lists a group's losses that nobody has dismissed.
 func Losses(ctx context.Context, c ops.Client, group string) (losses []Loss, _ error) {
 	progress, err := storedProgress(ctx, c, group)
-	// A share group's loss can be dismissed only once its leader has given it a time.
+	// A share group's loss can be dismissed only once its partition leader has given it a
+	// timestamp.
 	uncounted := func(t kctlmsg.TopicProgress) bool { return t.Queue.Uncounted > 0 }
 	for err == nil && slices.ContainsFunc(progress.Topics, uncounted) {
 		timeutil.Sleep(ctx.Done(), 100*time.Millisecond)
@@ -64,7 +66,8 @@ func Losses(ctx context.Context, c ops.Client, group string) (losses []Loss, _ e
 	return losses, nil
 }
 
-// Dismissal ends the telling of a group's losses. One that was noticed after them stays.
+// Dismissal returns the change that stops the reporting of a group's losses. A loss that was
+// detected after the given ones is still reported.
 func Dismissal(c ops.Client, group string, losses []Loss) ops.Change {
 	var all kctlmsg.MissedRecords
 	for _, l := range losses {
@@ -89,7 +92,7 @@ func Dismissal(c ops.Client, group string, losses []Loss) ops.Change {
 		},
 		Apply: func(ctx context.Context) error {
 			err := retryCoordinator(ctx, func() error { return dismiss(ctx) })
-			if err == nil { // a measurement tells a share group's leaders; if this one fails, the next does
+			if err == nil { // a measurement notifies a share group's leaders; if this one fails, the next does
 				_, _ = storedProgress(ctx, c, group)
 			}
 			return err

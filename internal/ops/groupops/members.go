@@ -72,17 +72,17 @@ func describeChosen(ctx context.Context, c ops.Client, choose func(kadm.ListedGr
 	}
 }
 
-// findUnlistedGroup looks again for a group that no broker has listed, as happens while its
-// coordinator moves.
+// findUnlistedGroup looks again for a group that no broker has listed, as happens during a change
+// of its coordinator.
 func findUnlistedGroup(ctx context.Context, c ops.Client, name string, othersExist bool) (kadm.ListedGroup, error) {
 	missing := unlistedGroupError(ctx, c, name)
 	if !errors.Is(missing, kerr.GroupIDNotFound) {
 		return kadm.ListedGroup{}, missing
 	}
-	if othersExist || seesOffsetsTopic(ctx, c) { // else no group exists, or the user may not know
+	if othersExist || seesOffsetsTopic(ctx, c) { // else no group exists, or the user may not see any
 		_ = retryCoordinator(ctx, func() error {
 			return describeClassic(ctx, c, []*ConsumerGroup{{ID: name}})
-		}) // waits for the move
+		}) // waits for the new coordinator
 	}
 	listed, err := ListGroups(ctx, c)
 	if g, ok := listed[name]; ok || err != nil {
@@ -91,7 +91,8 @@ func findUnlistedGroup(ctx context.Context, c ops.Client, name string, othersExi
 	return kadm.ListedGroup{}, missing
 }
 
-// seesOffsetsTopic asks for all topics, because naming that one would be refused to most users.
+// seesOffsetsTopic requests the metadata of all topics, because most users would be denied a
+// request that names the offsets topic.
 func seesOffsetsTopic(ctx context.Context, c ops.Client) bool {
 	m, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, c.Kafka)
 	return err == nil && slices.ContainsFunc(m.Topics, func(t kmsg.MetadataResponseTopic) bool {
@@ -99,8 +100,8 @@ func seesOffsetsTopic(ctx context.Context, c ops.Client) bool {
 	})
 }
 
-// unlistedGroupError finds out why no broker lists a group: it does not exist, or the user may not
-// describe it.
+// unlistedGroupError returns the reason why no broker lists a group: it does not exist, or the user
+// may not describe it.
 func unlistedGroupError(ctx context.Context, c ops.Client, name string) error {
 	req := kmsg.NewPtrDescribeGroupsRequest()
 	req.Groups = []string{name}
@@ -235,8 +236,8 @@ func partitionsByName(set kadm.TopicsSet) Partitions {
 }
 
 // DescribePermitted is DescribeGroups for all groups that the user may describe. It also returns
-// the names of the others that are listed: Describe on the cluster lists all groups. It is for
-// showing groups; a check of all groups must fail if it cannot see one.
+// the names of the other listed groups, since Describe on the cluster lists all groups. It is meant
+// for display; a check of all groups must fail if it cannot see one.
 func DescribePermitted(ctx context.Context, c ops.Client) (groups []ConsumerGroup, denied []string, err error) {
 	groups, err = describeChosen(ctx, c, func(listed kadm.ListedGroups) error {
 		denied = c.DropHiddenGroups(ctx, listed)
@@ -245,7 +246,7 @@ func DescribePermitted(ctx context.Context, c ops.Client) (groups []ConsumerGrou
 	if !errors.Is(err, kerr.GroupAuthorizationFailed) {
 		return groups, denied, err
 	}
-	denied = nil // these brokers tell only by refusing
+	denied = nil // these brokers reveal hidden groups only by denying the request
 	listed, err := ListGroups(ctx, c)
 	if err != nil || len(listed) == 0 {
 		return nil, nil, err

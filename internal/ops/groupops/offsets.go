@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/internal/util/groupoffsets"
 )
 
-// FetchOffsets asks for the offsets of a group as its coordinator has them.
+// FetchOffsets returns the committed offsets of a group, or the start offsets of a share group.
 func FetchOffsets(ctx context.Context, c ops.Client, group string) (fetched kadm.OffsetResponses, err error) {
 	err = retryCoordinator(ctx, func() (err error) {
 		fetched, err = groupoffsets.Fetch(ctx, c.Admin, group)
@@ -60,8 +60,9 @@ func CommittedOffsets(ctx context.Context, c ops.Client, group string) (map[ops.
 	return out, nil
 }
 
-// ResumeOffsets returns where a client that checks leader epochs goes on (KIP-320). That is below
-// the committed offset if the log has lost records which the group had read.
+// ResumeOffsets returns the offsets at which a client that validates leader epochs resumes
+// (KIP-320). Such an offset is below the committed one if the log has lost records that the group
+// had read.
 func ResumeOffsets(ctx context.Context, c ops.Client, group string,
 	topics []string,
 ) (map[ops.TopicPartition]int64, error) {

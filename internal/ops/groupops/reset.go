@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/internal/util/timeparse"
 )
 
-// OffsetChange is a partition whose committed offset changes.
+// OffsetChange is the change of a group's committed offset in one partition.
 type OffsetChange struct {
 	Group string
 	ops.TopicPartition
@@ -27,8 +27,8 @@ type OffsetChange struct {
 	epoch    int32 // leader epoch to commit; -1: unknown
 	metadata string
 	expected *int64 // a live reset fails if another offset is committed
-	// restored says that the move counts as a change even if the offset stays the same, because it
-	// comes from a file or belongs to a share group.
+	// restored means that this counts as a change even if the offset stays the same, because the
+	// offset comes from a file or belongs to a share group.
 	restored bool
 	share    bool // the group is created as a share group if it does not exist
 	Note     string
@@ -50,7 +50,7 @@ func (m OffsetChange) Replayed() int64 { return max(0, *cmp.Or(m.From, &m.To)-m.
 // Skipped returns how many records the group will not consume.
 func (m OffsetChange) Skipped() int64 { return max(0, m.To-*cmp.Or(m.From, &m.To)) }
 
-// clampedTo limits a move to the offsets that the log has.
+// clampedTo limits the new offset to the range of the log.
 func (m OffsetChange) clampedTo(g ops.PartitionLog) OffsetChange {
 	m.start, m.End = g.Start, g.End
 	switch {
@@ -62,7 +62,7 @@ func (m OffsetChange) clampedTo(g ops.PartitionLog) OffsetChange {
 	return m
 }
 
-// MarkSucceeded sets the status, or "unchanged" if the move changes nothing.
+// MarkSucceeded sets the status, or "unchanged" if the offset stays the same.
 func (m *OffsetChange) MarkSucceeded(status string) {
 	m.Status = status
 	if !m.restored && m.From != nil && *m.From == m.To {
@@ -70,17 +70,18 @@ func (m *OffsetChange) MarkSucceeded(status string) {
 	}
 }
 
-// MarkShare marks moves as those of share groups, which matters for groups that do not exist yet.
+// MarkShare marks the changes as those of share groups, which matters for groups that do not exist
+// yet.
 func MarkShare(changes []OffsetChange) {
 	for i := range changes {
 		changes[i].share = true
 	}
 }
 
-// Reset is a request to move a group's offsets.
+// Reset is a request to reset a group's offsets.
 type Reset struct {
 	Group, Target string
-	Copied        map[ops.TopicPartition]int64 // from a file or another group; replaces target
+	Copied        map[ops.TopicPartition]int64 // from a file or another group; replaces Target
 	Only          map[string][]int32
 	AllowNew      bool // include partitions without an offset
 }
@@ -138,7 +139,7 @@ func PlanReset(ctx context.Context, c ops.Client, r Reset) ([]OffsetChange, erro
 
 const leftOutWarning = "skipped %s in which the group has no committed offset; use --allow-new-topics to include them"
 
-// NewOffsetChange is a move to an offset that was planned earlier.
+// NewOffsetChange returns a change to an offset that was planned earlier.
 func NewOffsetChange(group string, tp ops.TopicPartition, offset int64) OffsetChange {
 	return newOffsetChange(group, tp, nil, offset)
 }
@@ -232,7 +233,7 @@ func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops
 	}
 	p, err := ops.ParsePosition(target)
 	if err != nil && ops.IsTime(target) {
-		return nil, false, err // it says what is wrong with the time
+		return nil, false, err // it explains what is wrong with the time
 	} else if err != nil {
 		return nil, false, ErrTarget
 	}

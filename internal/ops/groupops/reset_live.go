@@ -20,13 +20,13 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// LiveEffect says what a live reset does to an application. Every plan shows it.
+// LiveEffect describes what a live reset does to an application. Every plan shows it.
 const LiveEffect = "The members are removed from the group, rejoin automatically, and resume at the committed " +
 	"offsets. An application that does not handle commit failures will exit instead of rejoining. In-flight records " +
 	"may be processed again in any of the group's partitions."
 
-// CommitLive is Commit for one group whose consumers run: its coordinator removes the members and
-// stores the offsets in one step. All moves succeed or fail together.
+// CommitLive is Commit for one group whose consumers are running: its coordinator removes the
+// members and stores the offsets in one step. All offset changes succeed or fail together.
 func CommitLive(c ops.Client, group string, changes []OffsetChange) ops.Change {
 	return ops.ValidatedChange(func(ctx context.Context, dry bool) error {
 		q := kctlmsg.ResetGroupRequest{Group: group, DryRun: dry}
@@ -57,8 +57,9 @@ func CommitLive(c ops.Client, group string, changes []OffsetChange) ops.Change {
 // rejoinTimeout covers the default heartbeat intervals of clients, and the rebalance after them.
 const rejoinTimeout = 15 * time.Second
 
-// WithRejoinWait returns the live change ch with a confirmation that waits for the members. The wait
-// has a time limit of its own within ctx, because the reset may use up that of the change.
+// WithRejoinWait returns the live reset ch with a confirmation that waits for the members to
+// rejoin. The wait has its own timeout within ctx, because the reset may use up the timeout of the
+// change.
 func WithRejoinWait(ctx context.Context, c ops.Client, group string, ch ops.Change) ops.Change {
 	var members int
 	var unknown error
@@ -77,8 +78,8 @@ func WithRejoinWait(ctx context.Context, c ops.Client, group string, ch ops.Chan
 	return ch
 }
 
-// awaitRejoin waits for the members that a live reset has removed, and warns of those that stay
-// away. That is no failure: the offsets are stored, and a member may just be busy.
+// awaitRejoin waits for the members that a live reset has removed, and warns of those that do not
+// rejoin. That is not a failure: the offsets are stored, and a member may just be busy.
 func awaitRejoin(ctx context.Context, c ops.Client, group string, removed int) {
 	limit := min(rejoinTimeout, c.Timeout)
 	asking, cancel := context.WithTimeout(ctx, limit+ops.ResponseTimeout)
@@ -88,7 +89,7 @@ func awaitRejoin(ctx context.Context, c ops.Client, group string, removed int) {
 	err := retry.Do(asking, func() error {
 		g, err := describeAnyType(asking, c, group)
 		missing = removed - len(g.Members)
-		if err == nil && (missing > 0 || g.State != "Stable") { // a client may join, and end after all
+		if err == nil && (missing > 0 || g.State != "Stable") { // a client may rejoin and then exit
 			return errUnsettled
 		}
 		return err
@@ -106,9 +107,10 @@ func awaitRejoin(ctx context.Context, c ops.Client, group string, removed int) {
 	}
 }
 
-// keepUncommitted is for the partitions that members hold without an offset, and that are not moved.
-// After the reset, auto.offset.reset=latest would skip what is written while the members rejoin. In an
-// empty partition their position is known, so it is returned. Of the others it can only warn.
+// keepUncommitted handles the assigned partitions that have no committed offset and are not part of
+// the reset. After the reset, auto.offset.reset=latest would skip the records that are written
+// while the members rejoin. In an empty partition the members' position is known, so it is returned
+// to be committed. For the other partitions the function can only warn.
 func keepUncommitted(ctx context.Context, c ops.Client, group string, changes []OffsetChange) (keep []kctlmsg.ResetOffset) {
 	logs, err := uncommittedLogs(ctx, c, group, changes)
 	if err != nil {
@@ -165,15 +167,15 @@ func uncommittedLogs(ctx context.Context, c ops.Client, group string, changes []
 	return slices.DeleteFunc(logs, func(l ops.PartitionLog) bool { return !uncommitted.Lookup(l.Topic, l.Partition) }), err
 }
 
-// resetLive repeats the request while the coordinator changes or waits for transactions. A reset
-// that happens twice only repeats more work.
+// resetLive repeats the request while the coordinator changes or waits for transactions. If the
+// reset is applied twice, the group only processes more records again.
 func resetLive(ctx context.Context, c ops.Client, q kctlmsg.ResetGroupRequest) (a kctlmsg.ResetGroupResponse, _ error) {
 	waited, unsure := false, false
 	again := func(err error) bool {
 		return isCoordinatorUnavailable(err) || ops.IsBrokerLost(err) || errors.Is(err, kerr.UnstableOffsetCommit)
 	}
 	retry := ops.Retry{Retriable: again, Backoff: 50 * time.Millisecond}
-	if deadline, ok := ctx.Deadline(); ok { // so that the last attempt gets its answer
+	if deadline, ok := ctx.Deadline(); ok { // so that the last attempt has time for its response
 		retry.Timeout = time.Until(deadline) * 9 / 10
 	}
 	err := retry.Do(ctx, func() (err error) {

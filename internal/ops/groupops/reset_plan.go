@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/security/acl"
 )
 
-// Plan is PlanReset with the checks of `kctl group reset` and the console, which Kafka's tools lack.
+// Plan is PlanReset with the additional checks of `kctl group reset` and the console, which Kafka's
+// tools do not make.
 func (r Reset) Plan(ctx context.Context, c ops.Client) ([]OffsetChange, error) {
 	changes, err := PlanReset(ctx, c, r)
 	if err != nil {
@@ -53,8 +54,9 @@ func warnOfTimestamp(c ops.Client, target string, changes []OffsetChange) {
 	}
 }
 
-// WithReviewedOffsets gives a new plan the offsets that the user has reviewed in an earlier one. The plans
-// differ on a busy topic, whose end moves on. It fails if a reviewed offset is no longer possible.
+// WithReviewedOffsets gives a new plan the offsets that the user has reviewed in an earlier one.
+// The plans differ on a busy topic, whose end offsets advance. It fails if a reviewed offset is no
+// longer in the log.
 func WithReviewedOffsets(changes []OffsetChange, reviewed map[ops.TopicPartition]int64) (same []OffsetChange, _ error) {
 	for _, m := range changes {
 		if to, ok := reviewed[m.TopicPartition]; ok && to >= m.start && to <= m.End {

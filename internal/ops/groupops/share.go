@@ -73,8 +73,8 @@ func sharePartitions(ctx context.Context, c ops.Client, g *ConsumerGroup) ([]Gro
 	return partitions, err
 }
 
-// warnOfRedelivery tells what a share group has finished beyond its start offsets. A reset forgets
-// that, which the difference of the offsets does not show.
+// warnOfRedelivery warns of the records that a share group has already processed beyond its start
+// offsets. A reset discards that state, which the difference between the offsets does not show.
 func warnOfRedelivery(ctx context.Context, c ops.Client, group string, changes []OffsetChange) {
 	if share, _ := isShare(ctx, c, group); !share { // the plan has just read the group
 		return
@@ -94,7 +94,7 @@ func warnOfRedelivery(ctx context.Context, c ops.Client, group string, changes [
 }
 
 // alterShareOffsets sets the start offsets of a share group, and returns the outcomes in the form
-// of a commit's.
+// of an offset commit's response.
 func alterShareOffsets(ctx context.Context, c ops.Client, group string,
 	offsets kadm.Offsets,
 ) (kadm.OffsetResponses, error) {
@@ -108,7 +108,8 @@ func alterShareOffsets(ctx context.Context, c ops.Client, group string,
 	return resp, err
 }
 
-// CheckWholeTopics refuses to delete single partitions of a share group, which the protocol cannot express.
+// CheckWholeTopics rejects the deletion of a share group's offsets in single partitions, which the
+// protocol cannot express.
 func CheckWholeTopics(ctx context.Context, c ops.Client, group string, only map[string][]int32) error {
 	for topic, partitions := range only {
 		if len(partitions) == 0 {

@@ -17,16 +17,16 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// startSetting says where a share group begins in a topic that it has not read.
+// startSetting determines where a share group begins in a topic that it has not consumed yet.
 const startSetting = "share.auto.offset.reset"
 
-// NewGroupNotice says which records a share group leaves out if a member subscribes to topics now, and
-// how to get them. It is empty if there are none.
+// NewGroupNotice describes the records that a share group skips if a member subscribes to topics
+// now, and how to get them. It is empty if there are none.
 func NewGroupNotice(ctx context.Context, c ops.Client, group string, topics []string) string {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
 	logs, unknown, err := logsWithoutStart(ctx, c, group, topics)
-	if err != nil || len(logs)+len(unknown) == 0 { // the member will meet the same error
+	if err != nil || len(logs)+len(unknown) == 0 { // the member will get the same error
 		return ""
 	}
 	policy, known := startPolicy(ctx, c, group)
@@ -34,7 +34,7 @@ func NewGroupNotice(ctx context.Context, c ops.Client, group string, topics []st
 	switch conf.OffsetReset {
 	case "earliest":
 		return ""
-	case "by_duration": // without an answer, the whole log is the upper bound
+	case "by_duration": // without a response, the whole log is the upper bound
 		young, _ := c.OffsetsAfter(ctx, max(0, c.Now().Add(-conf.ResetDuration).UnixMilli()), topics)
 		for i, l := range logs {
 			if o, ok := young.Lookup(l.Topic, l.Partition); ok && o.Err == nil && o.Offset >= 0 {
@@ -93,8 +93,8 @@ func Setting(ctx context.Context, c ops.Client, group, key string) string {
 	return *rows[0].Value
 }
 
-// logsWithoutStart returns the logs with records in which startSetting will decide, and apart from them
-// the partitions whose leader does not answer.
+// logsWithoutStart returns the non-empty logs in which the group has no start offset yet, so that
+// startSetting applies. It separately returns the partitions whose leader does not respond.
 func logsWithoutStart(ctx context.Context, c ops.Client, group string, topics []string,
 ) (logs []ops.PartitionLog, unknown []ops.TopicPartition, _ error) {
 	starts, _, err := shareOffsets(ctx, c, group)
@@ -105,7 +105,7 @@ func logsWithoutStart(ctx context.Context, c ops.Client, group string, topics []
 	for topic, n := range counts {
 		for p := range n {
 			start, listed := starts[topic][p]
-			if listed && start.StartOffset >= 0 || !listed && len(starts[topic]) > 0 { // an added one is read whole
+			if listed && start.StartOffset >= 0 || !listed && len(starts[topic]) > 0 { // an added partition is read from its start
 				continue
 			}
 			tp := ops.TopicPartition{Topic: topic, Partition: p}
@@ -119,7 +119,8 @@ func logsWithoutStart(ctx context.Context, c ops.Client, group string, topics []
 	return logs, unknown, err
 }
 
-// WarnOfLateStart warns if share.auto.offset.reset is set for a share group that has begun already.
+// WarnOfLateStart warns if share.auto.offset.reset is set for a share group that already has start
+// offsets.
 func WarnOfLateStart(ctx context.Context, c ops.Client, changes []ops.Alteration) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()

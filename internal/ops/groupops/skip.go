@@ -14,7 +14,7 @@ import (
 // same record again.
 
 // Isolation is the isolation.level of a group's consumers, which no broker knows. It is empty if
-// the user has not named it.
+// the user has not specified it.
 type Isolation string
 
 // The isolation levels.
@@ -99,7 +99,8 @@ func (s Skip) Apply(ctx context.Context, c ops.Client) error {
 	return operr.Wrap("the new offset was committed, but could not be confirmed", s.expect(ctx, c, s.To()))
 }
 
-// Change makes the skip with Apply or, if live, while the group's consumers run.
+// Change returns the skip as a change. It uses Apply or, if live is set, a reset while the group's
+// consumers are running.
 func (s Skip) Change(c ops.Client, live bool) ops.Change {
 	if !live {
 		return ops.Change{Apply: func(ctx context.Context) error { return s.Apply(ctx, c) }}

@@ -46,7 +46,7 @@ func tasksOf(a kmsg.StreamsAssignment) Tasks {
 }
 
 // askCoordinator sends a request to a group's coordinator. franz-go does not route the requests of
-// streams groups by itself.
+// streams groups automatically.
 func askCoordinator(ctx context.Context, c ops.Client, group string, ask func(kmsg.Requestor) error) error {
 	return retryCoordinator(ctx, func() error {
 		_, err := ops.RetryLostBroker(ctx, c, func() (struct{}, error) {

@@ -10,11 +10,12 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// Operators accept findings in the setting karst.findings.accepted. Its entries are ID, or
-// ID:SUBJECT. Each broker reports them with its own description, so whoever examines the cluster
-// has the list without a further request or permission.
+// Operators silence findings by accepting them in the setting karst.findings.accepted, whose
+// entries are ID or ID:SUBJECT. Each broker includes digests of the entries in its own description,
+// so the health checks get the list without another request or permission.
 
-// sanitizeSubject spells a subject so that it survives a list with commas, a chat and a shell.
+// sanitizeSubject replaces the characters of a subject that are unsafe in a comma-separated list, a
+// chat message or a shell.
 func sanitizeSubject(subject string) string {
 	return strings.Join(strings.FieldsFunc(Finding{Subject: subject}.baseSubject(), func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._-/:=", r)
@@ -36,7 +37,8 @@ func AcceptCommand(id string, subjects []string) string {
 	return "`kctl notify accept " + id + " " + strings.Join(slices.Compact(words), " ") + "`"
 }
 
-// AcceptDigests returns entries in the form of kctlmsg.Node.Accepted. The result is never nil.
+// AcceptDigests returns the digests of the entries, as in kctlmsg.Node.Accepted. The result is
+// never nil.
 func AcceptDigests(entries []string) []string {
 	out := make([]string, len(entries))
 	for i, entry := range entries {
@@ -49,8 +51,9 @@ func AcceptDigests(entries []string) []string {
 	return out
 }
 
-// ExactSubject is the subject with the error and the user of a refusal. Whoever accepts that is
-// still told when another application fails in the same topic.
+// ExactSubject returns the subject followed by Kind, which for rejected requests is the error and
+// the user. An operator who accepts this subject is still notified when another application fails
+// in the same topic.
 func (f Finding) ExactSubject() string { return strings.TrimSpace(f.baseSubject() + " " + f.Kind) }
 
 // idsAcceptedTogether returns the ids that share their entries with id, including id itself.
@@ -73,15 +76,15 @@ func (f Finding) AcceptEntries() []string {
 	entries := []string{f.ID}
 	for _, id := range idsAcceptedTogether(f.ID) {
 		entries = append(entries, AcceptEntry(id, f.Subject), AcceptEntry(id, f.ExactSubject()))
-		if f.Group != "" && len(f.errorStreaks) == 0 { // among refusals, a bare name is a topic's
+		if f.Group != "" && len(f.errorStreaks) == 0 { // for client errors, a bare name means a topic
 			entries = append(entries, AcceptEntry(id, f.Group))
 		}
 	}
 	return entries
 }
 
-// MarkAccepted sets Accepted in the findings of one examination. A critical effect is told through
-// its cause, so that cause cannot be accepted either.
+// MarkAccepted sets Accepted in the findings of one run of the checks. A critical finding cannot be
+// accepted. Neither can the cause of one, because notifications report an effect through its cause.
 func (c Cluster) MarkAccepted(found []Finding) {
 	listed := map[string]bool{}
 	for _, n := range c.Nodes {
@@ -100,7 +103,7 @@ func (c Cluster) MarkAccepted(found []Finding) {
 	}
 }
 
-// Label is the severity as people are shown it.
+// Label returns the severity for display, which is "accepted" for an accepted finding.
 func (f Finding) Label() string {
 	if f.Accepted {
 		return "accepted"

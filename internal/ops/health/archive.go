@@ -10,8 +10,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A failure of the object store alone does not make the cluster unhealthy. Producers and readers of
-// local data work without the store, and a rolling restart may be needed to restore access to it.
+// A failure of the object store alone does not make the cluster unhealthy. Producers, and consumers
+// of local data, work without the store, and a rolling restart may be needed to restore access to
+// it.
 
 // uploadLagLimit is how long an upload may be due before it is reported.
 const uploadLagLimit = 5 * time.Minute
@@ -27,8 +28,8 @@ func ArchiveChecks() []Check {
 	check := func(id, doc string, rule func(*Snapshot) []Finding) Check {
 		return Check{ID: id, Doc: doc, Needs: PartStore, run: rule}
 	}
-	// These checks report only what a second snapshot shows too: a change of the store's owner
-	// takes a moment to reach the brokers, and one failed request proves nothing.
+	// These checks report only problems that a second snapshot also shows. A change of the store's
+	// owner takes a moment to reach the brokers, and one failed request is not significant.
 	persistent := func(id, doc string, rule func(*Snapshot) []Finding) Check {
 		c := check(id, doc, func(s *Snapshot) []Finding {
 			if len(rule(s)) == 0 {
@@ -39,7 +40,8 @@ func ArchiveChecks() []Check {
 		c.recheckDelay = func(s *Snapshot) time.Duration { return recheckIf(len(rule(s)) > 0) }
 		return c
 	}
-	// The last good backup is unknown for a moment after an election, and after a report of damage.
+	// The last good backup is briefly unknown after a controller election, and after corruption has
+	// been reported.
 	overdue := persistent("backup-overdue", "no backup has completed in three backup intervals", backupsOverdue)
 	overdue.recheckDelay = func(s *Snapshot) time.Duration {
 		b := s.Archive.Backups()
@@ -88,8 +90,9 @@ func storeMissing(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// isStarting reports whether a broker has only just started, and the controller has met no failure
-// at the object store. The claim, its checks and the first backup then take some seconds.
+// isStarting reports whether some broker has only just started, and the controller has seen no
+// object store failure. Taking ownership of the store, checking it and creating the first backup
+// then take a few seconds.
 func (s *Snapshot) isStarting() bool {
 	const startTime = 20 * time.Second
 	if b := s.Archive.Backups(); b != nil && (b.CheckError != "" || len(b.Failed) > 0) {
@@ -100,7 +103,8 @@ func (s *Snapshot) isStarting() bool {
 	})
 }
 
-// backupsOverdue gives a cluster that starts the time to find or make its first backup.
+// backupsOverdue is the check backup-overdue. It gives a starting cluster time to find or create
+// its first backup.
 func backupsOverdue(s *Snapshot) []Finding {
 	found := scheduleRule(backupOverdue)(s)
 	if len(found) > 0 && s.Archive.Backups().LastGoodMs <= 0 && s.isStarting() {
@@ -170,7 +174,8 @@ func archiveLost(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// archiveCheckFailing leaves a store that a broker may not use to the check storeHalted.
+// archiveCheckFailing reports that the search for missing objects fails. If a broker has stopped
+// using the store, storeHalted reports that instead.
 func archiveCheckFailing(s *Snapshot) []Finding {
 	b := s.Archive.Backups()
 	halted := slices.ContainsFunc(s.Archive, func(r kctlmsg.ArchiveStatus) bool { return r.HaltReason != "" })
@@ -183,8 +188,8 @@ func archiveCheckFailing(s *Snapshot) []Finding {
 	}}
 }
 
-// backupCorrupt reports the newest backup that is known to lack objects. That is critical while
-// there is no good one.
+// backupCorrupt reports the newest backup that is known to have missing objects. The finding is
+// critical if no good backup remains.
 func backupCorrupt(b *kctlmsg.BackupStatus, _ time.Time) Finding {
 	i := slices.IndexFunc(b.Lost, func(l kctlmsg.ArchiveLoss) bool { return l.Backup != "" })
 	if i < 0 {
@@ -209,9 +214,9 @@ func backupCorrupt(b *kctlmsg.BackupStatus, _ time.Time) Finding {
 	return f
 }
 
-// backupDiffers reports the brokers that lack karst.backup=true while others have it. A backup
-// cannot detect that itself: the controller goes by its own default and those of the partitions'
-// leaders.
+// backupDiffers reports the brokers that do not set karst.backup=true although others do. A backup
+// cannot detect this itself, because the controller sees only its own default and those of the
+// partition leaders.
 func backupDiffers(s *Snapshot) (out []Finding) {
 	if !s.Archive.backsUpByDefault() {
 		return nil
@@ -249,9 +254,9 @@ func uploadsBehind(s *Snapshot) []Finding {
 	}, "increase remote.log.manager.copy.max.bytes.per.second, or check the network connection to the object store")
 }
 
-// findingPerBroker makes one finding for each broker, about the first topic for which the function
-// problem returns a text. An outage of the object store affects all topics, and a finding for each
-// would bury the other findings.
+// findingPerBroker returns at most one finding per broker, about the first topic for which problem
+// returns a text. An outage of the object store affects all topics, and one finding per topic would
+// bury the other findings.
 func (s *Snapshot) findingPerBroker(problem func(kctlmsg.ArchivedTopic) string, fix string) (out []Finding) {
 	for _, r := range s.Archive {
 		topics := slices.DeleteFunc(slices.Clone(r.Topics), func(t kctlmsg.ArchivedTopic) bool { return problem(t) == "" })
@@ -286,8 +291,9 @@ func backupRule(rule func(*kctlmsg.BackupStatus, time.Time) Finding) func(*Snaps
 	}
 }
 
-// scheduleRule is backupRule for a rule about making backups. During a restore of the whole cluster
-// the controller neither makes nor checks any, and the only fix is to end the restore.
+// scheduleRule is like backupRule, for a rule about creating backups. During a restore of the whole
+// cluster, the controller neither creates nor checks backups, so the finding restore-unfinished
+// supersedes the rule's finding.
 func scheduleRule(rule func(*kctlmsg.BackupStatus, time.Time) Finding) func(*Snapshot) []Finding {
 	return func(s *Snapshot) []Finding {
 		found := backupRule(rule)(s)
@@ -347,17 +353,17 @@ func gcFailing(b *kctlmsg.BackupStatus, _ time.Time) Finding {
 	}
 }
 
-// RestoreEffect says what clients notice of a restore that runs or has failed. A leader that still
-// lacks records of an adopted archive serves no consumers.
+// RestoreEffect describes how a running or failed restore affects clients. A leader that is still
+// missing records of an adopted archive does not serve consumers.
 const RestoreEffect = "topics that are not fully restored reject writes and may reject reads"
 
-// restoreUnfinished makes the cluster unhealthy only if a restore of the whole cluster has failed
-// before it has opened its topics. A running restore opens them by itself, and that of a single
-// topic leaves the clients of all other topics working.
+// restoreUnfinished reports a running or failed restore. It makes the cluster unhealthy only if a
+// restore of the whole cluster has failed before opening its topics. A running restore opens them
+// automatically, and the restore of a single topic does not affect the clients of other topics.
 func restoreUnfinished(s *Snapshot) []Finding {
 	r := s.Archive.Restore()
 	unrestored := r == nil && slices.ContainsFunc(s.Members(), func(m Member) bool { return m.Node.Unrestored > 0 })
-	if unrestored { // the snapshot lacks the controller's report
+	if unrestored { // the controller's report is missing from the snapshot
 		r = &kctlmsg.RestoreStatus{State: kctlmsg.RestoreFailed}
 	}
 	if !r.Unfinished() {

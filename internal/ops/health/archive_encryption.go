@@ -11,8 +11,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// EncryptionText says whether new objects are encrypted. Each broker has its own karst.store.key,
-// so the text names the brokers that it speaks of: those with a store that have answered.
+// EncryptionText describes whether new objects are encrypted. Each broker has its own
+// karst.store.key, so the text lists the brokers that it covers: those that have an object store
+// and have responded.
 func (a ArchiveReports) EncryptionText() string {
 	const yes, no = "yes", "no, karst.store.key is not set"
 	brokers := map[string][]int32{}
@@ -44,7 +45,7 @@ func (a ArchiveReports) Encryption() *kctlmsg.EncryptionStatus {
 	return nil
 }
 
-// KeyLines says which keys the existing objects need, and what is not encrypted.
+// KeyLines describes which keys the existing objects need, and how much data is unencrypted.
 func (a ArchiveReports) KeyLines() []string {
 	failure := ""
 	if b := a.Backups(); b != nil && b.Encryption != nil && b.Encryption.Error != "" {
@@ -75,12 +76,12 @@ func (a ArchiveReports) KeyLines() []string {
 	return lines
 }
 
-// keyText says what needs a key, and where it stands in the brokers' karst.store.key. Users know
-// their keys by that place, and not by their ids.
+// keyText describes the objects that need a key, and the key's position in each broker's
+// karst.store.key. Users know their keys by position, not by id.
 func (a ArchiveReports) keyText(e *kctlmsg.EncryptionStatus, id string) string {
-	brokers := map[int][]int32{} // by the key's place
+	brokers := map[int][]int32{} // by the key's position
 	for _, r := range a {
-		if len(r.Keys) > 0 || r.Encrypts != nil && !*r.Encrypts { // else it does not tell
+		if len(r.Keys) > 0 || r.Encrypts != nil && !*r.Encrypts { // otherwise it does not report its keys
 			at := slices.Index(r.Keys, id)
 			brokers[at] = append(brokers[at], r.Broker)
 		}

@@ -11,15 +11,16 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// ArchiveReports is the status of tiering, backups and restores: the reports of the brokers that answered.
+// ArchiveReports is the status of tiered storage, backups and restores. It has one report from each
+// broker that responded.
 type ArchiveReports []kctlmsg.ArchiveStatus
 
-// HasArchive reports whether a broker that answered has a store, or reports a restore.
+// HasArchive reports whether any responding broker has an object store or reports a restore.
 func (c Cluster) HasArchive() bool {
 	return slices.ContainsFunc(c.Members(), func(m Member) bool { return m.Node.Archive })
 }
 
-// Store is the URL of the store; "": no broker has one.
+// Store returns the URL of the object store, or "" if no broker has one.
 func (a ArchiveReports) Store() string {
 	for _, r := range a {
 		if r.Store != "" {
@@ -34,7 +35,7 @@ func (a ArchiveReports) backsUpByDefault() bool {
 	return slices.ContainsFunc(a, func(r kctlmsg.ArchiveStatus) bool { return r.BackupDefault })
 }
 
-// Backups is the controller's report; nil if it has not answered.
+// Backups returns the controller's backup status, or nil if the controller has not responded.
 func (a ArchiveReports) Backups() *kctlmsg.BackupStatus {
 	for _, r := range a {
 		if r.Backups != nil {
@@ -44,7 +45,8 @@ func (a ArchiveReports) Backups() *kctlmsg.BackupStatus {
 	return nil
 }
 
-// Restore is the last restore; nil if there is none, or the controller has not answered.
+// Restore returns the status of the last restore, or nil if there is none or the controller has not
+// responded.
 func (a ArchiveReports) Restore() *kctlmsg.RestoreStatus {
 	for _, r := range a {
 		if r.Restore != nil {
@@ -124,7 +126,7 @@ func addUploads(a, b kctlmsg.UploadStatus) kctlmsg.UploadStatus {
 	}
 }
 
-// Summary is the status in one line; "" without a store.
+// Summary returns the status as one line, or "" if there is no object store.
 func (a ArchiveReports) Summary(now time.Time) string {
 	if a.Store() == "" {
 		return ""
@@ -134,7 +136,8 @@ func (a ArchiveReports) Summary(now time.Time) string {
 		a.Store(), UploadText(archived, u), LastBackupText(a.Backups(), now))
 }
 
-// UploadText says in a few words where the records of some partitions are.
+// UploadText summarizes how many bytes of some partitions are local, archived and waiting for
+// upload.
 func UploadText(archivedBytes int64, u kctlmsg.UploadStatus) string {
 	size := func(n int64) string {
 		if n < 0 {

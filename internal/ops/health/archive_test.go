@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// archived adds a store in good order, and changes it. Brokers 1 and 2 lead one partition of t
-// each, and the last backup is a minute old.
+// archived adds a healthy object store, and then applies change. Brokers 1 and 2 each lead one
+// partition of t, and the last backup is a minute old.
 func archived(change func(a ArchiveReports, b *kctlmsg.BackupStatus)) fault {
 	return func(s *Snapshot) {
 		b := &kctlmsg.BackupStatus{Enabled: true, IntervalMs: 900_000, LastGoodMs: s.Taken.UnixMilli() - 60_000}

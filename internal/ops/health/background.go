@@ -12,12 +12,12 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// taskRule says what it means when one kind of background work fails.
+// taskRule describes the impact and the fix of a failure of one kind of background task.
 type taskRule struct {
 	effect   string
 	severity Severity
-	// stopsClients says that the failure affects clients, and so makes the cluster unhealthy. Other
-	// failures do not hold up a rolling restart, which may be what repairs them.
+	// stopsClients indicates that the failure affects clients, and so makes the cluster unhealthy.
+	// Other failures do not block a rolling restart, which may be what fixes them.
 	stopsClients bool
 	fix          string // default: defaultTaskFix
 	// supersededBy lists the ids of findings that describe this failure better, and replace it.
@@ -144,11 +144,11 @@ func ruleForTask(part taskhealth.Kind) taskRule {
 			"docs/schemas.md#registry-capacity"
 		return r
 	}
-	return warns("a background task is failing") // a kind of work that only a later release knows
+	return warns("a background task is failing") // a kind of task that only a later release knows
 }
 
-// failureFindings returns a finding for each broker and each chosen kind of background work that
-// fails on that broker.
+// failureFindings returns a finding for each broker and each failing background task whose kind is
+// selected by chosen.
 func (s *Snapshot) failureFindings(chosen func(taskhealth.Kind) bool) (out []Finding) {
 	for _, m := range s.Members() {
 		for _, p := range s.failingTasks(m) {
@@ -160,8 +160,8 @@ func (s *Snapshot) failureFindings(chosen func(taskhealth.Kind) bool) (out []Fin
 	return out
 }
 
-// failingTasks returns the background work that fails on a broker. It prefers the broker's answer
-// about its logs, which has more details.
+// failingTasks returns the background tasks that are failing on a broker. It prefers the broker's
+// entry in s.Logs, which has more details.
 func (s *Snapshot) failingTasks(m Member) []kctlmsg.FailingTask {
 	if m.Node.Background == nil {
 		return nil
@@ -185,10 +185,10 @@ func (s *Snapshot) failureFinding(broker int32, p kctlmsg.FailingTask) Finding {
 		taskhealth.Syncs, taskhealth.AuditLog, taskhealth.Controller:
 		f.needsSpaceOn = []int32{broker}
 	case taskhealth.GroupCoordinator, taskhealth.ShareCoordinator, taskhealth.TxnCoordinator, taskhealth.TxnMarkers, taskhealth.DeadLetters, taskhealth.ReplicaMoves:
-		f.needsSpaceOn = []int32{unknownBroker} // this work writes to replicated partitions
+		f.needsSpaceOn = []int32{unknownBroker} // these tasks write to replicated partitions
 	}
 	if slices.Contains([]taskhealth.Kind{taskhealth.TxnCoordinator, taskhealth.TxnMarkers, taskhealth.SchemaRegistry}, taskhealth.Kind(p.Part)) {
-		f.brokers = s.isolationCauses(broker) // this work waits for other brokers
+		f.brokers = s.isolationCauses(broker) // these tasks wait for other brokers
 	}
 	switch {
 	case p.Reason == "" && taskhealth.Kind(p.Part) == taskhealth.LostRecords: // its fix needs no details
@@ -239,7 +239,8 @@ func resourcesInFailure(p kctlmsg.FailingTask) (names []Resource) {
 	return append(names, clusterResource(p.Names.Settings))
 }
 
-// withoutSuperseded drops each failure of background work that another finding describes.
+// withoutSuperseded drops each finding whose supersededBy lists the id of another finding that is
+// present.
 func withoutSuperseded(found []Finding) []Finding {
 	ids := map[string]bool{}
 	for _, f := range found {
@@ -250,7 +251,7 @@ func withoutSuperseded(found []Finding) []Finding {
 	})
 }
 
-// backgroundFailures reports failing background work.
+// backgroundFailures reports the failing background tasks that have no check of their own.
 func backgroundFailures(s *Snapshot) []Finding {
 	return s.failureFindings(func(part taskhealth.Kind) bool {
 		return part != taskhealth.Memory && part != taskhealth.RegistrySpace && part != taskhealth.LostRecords && !isEvictionTask(part)

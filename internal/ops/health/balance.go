@@ -10,7 +10,8 @@ import (
 
 const rebalanceFix = "run `kctl partition rebalance` to preview a rebalance"
 
-// BalanceNote says what karst.balance=auto does, or that a rebalance would help; "" if neither.
+// BalanceNote describes what automatic balancing (karst.balance=auto) is doing, or that a rebalance
+// would help. It returns "" if neither applies.
 func BalanceNote(b kctlmsg.BalanceStatus) string {
 	switch {
 	case b.Paused != "":

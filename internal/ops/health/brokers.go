@@ -59,7 +59,7 @@ func brokersDown(s *Snapshot) (out []Finding) {
 		}
 		f.root, f.ownFix = !s.isImpaired(m.ID), true
 		switch causes := s.isolationCauses(m.ID); {
-		case len(causes) > 0 && s.Relayed && m.State == "no answer": // the controller still hears it
+		case len(causes) > 0 && s.Relayed && m.State == "no answer": // the controller still gets its heartbeats
 			f = DataGap{What: BrokerSubject(m.ID), Why: "the broker is running, but cannot be queried through its " +
 				"cluster port"}.Finding()
 			f.brokers = causes
@@ -88,8 +88,9 @@ func brokersDown(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// brokersCrashing finds the brokers that a supervisor restarts too quickly for brokersDown. The
-// finding ends when a broker has run for twice its usual time between crashes.
+// brokersCrashing finds crash loops, in which a supervisor restarts a broker too quickly for
+// brokersDown to notice. The finding ends when the broker has run for twice its average time
+// between crashes, and for at least ten minutes.
 func brokersCrashing(s *Snapshot) (out []Finding) {
 	const minCrashes, minQuietTime = 3, 10 * time.Minute
 	for _, m := range s.Members() {
@@ -112,7 +113,8 @@ func brokersCrashing(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// adviceForDeadBroker lists the ways to deal with a dead broker, those that lose the least first.
+// adviceForDeadBroker lists the ways to handle a dead broker, starting with the one that loses the
+// least data.
 func (r decommissionFacts) adviceForDeadBroker(id int32) string {
 	text := fmt.Sprintf("start the broker. If its disk or machine is lost, start a replacement broker with an empty "+
 		"disk and --id %d, which takes over the replicas and preserves the replication factor. To remove the "+
@@ -242,8 +244,8 @@ func metadataRecheckDelay(s *Snapshot) time.Duration {
 	return recheckIf(slices.ContainsFunc(s.Members(), lags))
 }
 
-// metadataLag finds brokers that in the second snapshot still lack metadata that was applied at the
-// time of the first.
+// metadataLag finds the brokers that, in the second snapshot, have still not applied the metadata
+// that the cluster had applied in the first.
 func metadataLag(s *Snapshot) (out []Finding) {
 	if s.Later == nil {
 		return nil

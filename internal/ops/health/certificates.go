@@ -47,13 +47,13 @@ const (
 		"to rotate to a new CA instead, see docs/credentials.md"
 )
 
-// eachCertificate applies a rule to each certificate of each broker.
+// eachCertificate returns a check function that applies a rule to each certificate of each broker.
 func eachCertificate(rule func(c kctlmsg.Certificate, now time.Time) (Finding, bool)) func(*Snapshot) []Finding {
 	return func(s *Snapshot) (out []Finding) {
 		for _, m := range s.Members() {
 			for _, c := range m.Node.Certificates {
 				now := s.Taken
-				if c.Expired && !now.After(c.Expires) { // the broker's clock counts too, and UnhealthyFindings has no other
+				if c.Expired && !now.After(c.Expires) { // the broker's clock counts too; UnhealthyFindings has no other
 					now = c.Expires.Add(time.Second)
 				}
 				if f, applies := rule(c, now); applies {
@@ -120,7 +120,9 @@ func renewalRejected(c kctlmsg.Certificate, now time.Time) (Finding, bool) {
 	}, c.Rejected
 }
 
-// issuerUnknown warns only after a renewal. Many brokers have never been given their own root.
+// issuerUnknown reports a certificate that clients may not trust. It is a warning only after a
+// rotation, because many brokers have never been configured with the root certificate of their own
+// chain.
 func issuerUnknown(c kctlmsg.Certificate, _ time.Time) (Finding, bool) {
 	f := Finding{
 		Severity: Info, Evidence: "may be rejected by clients: " + c.Doubt,
@@ -142,7 +144,8 @@ func certificateWeak(c kctlmsg.Certificate, _ time.Time) (Finding, bool) {
 	}, c.Weak
 }
 
-// clientsAtRisk lists each subject once, with the certificate that ends first on any broker.
+// clientsAtRisk lists the client certificates that are untrusted, or else those that expire soon.
+// Each subject appears once, with the certificate that expires first on any broker.
 func (c Cluster) clientsAtRisk(untrusted bool) (all []kctlmsg.ClientCertificate) {
 	for _, m := range c.Members() {
 		all = append(all, m.Node.ClientCertificates...)
@@ -185,8 +188,8 @@ type failedHandshake struct {
 	reason   string
 }
 
-// failedHandshakes goes only by what brokers report of their own calls to registered brokers. So nobody
-// can cause one by connecting to a cluster port.
+// failedHandshakes uses only what brokers report about their own outgoing connections to registered
+// brokers. So an outsider cannot cause a finding by connecting to a cluster port.
 func (c Cluster) failedHandshakes() (links []failedHandshake) {
 	for _, from := range c.Brokers {
 		reasons := c.Nodes[from.ID].RefusedHandshakes
@@ -208,7 +211,7 @@ func handshakesRejected(s *Snapshot) []Finding {
 	shown := links[0]
 	for _, l := range links {
 		ends = append(ends, l.from, l.to)
-		if len(l.reason) > len(shown.reason) { // the refused side learns only the name of an alert
+		if len(l.reason) > len(shown.reason) { // the rejected side gets only the name of a TLS alert
 			shown = l
 		}
 	}
@@ -225,8 +228,9 @@ func handshakesRejected(s *Snapshot) []Finding {
 	}}
 }
 
-// attributeToCertificates makes consequences of the findings that refused handshakes explain. Their own
-// advice would be to repair the network, to start a broker that runs, or to give up records.
+// attributeToCertificates marks the findings that rejected TLS handshakes explain as effects of the
+// certificates. Their own advice would be to repair the network, to start a broker that is running,
+// or to abandon records.
 func (c Cluster) attributeToCertificates(found []Finding) {
 	links := c.failedHandshakes()
 	if len(links) == 0 {

@@ -15,16 +15,17 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// These checks begin from what clients get, so they also find trouble whose cause no check knows.
-// Package protocol/errorstats decides which refusals have lasted, and whose fault they are.
+// These checks start from the errors that clients receive, so they also find problems whose cause
+// no other check detects. Package protocol/errorstats decides which errors have persisted, and whether
+// the cluster or the client is at fault.
 
 const requestsFailingID, clientsRejectedID, connectionsRejectedID = "requests-failing", "clients-refused",
 	"connections-refused"
 
-// maxNamedErrors is how many kinds of refusals, and how many clients of each, one finding names.
+// maxNamedErrors is how many kinds of errors, and how many clients of each kind, one finding names.
 const maxNamedErrors = 4
 
-// mergedStreak is one kind of refusal, over all brokers.
+// mergedStreak is a streak of one kind of client error, merged across the brokers that report it.
 type mergedStreak struct {
 	kctlmsg.ErrorStreak
 	brokers []int32
@@ -52,7 +53,8 @@ func (s *Snapshot) clientErrorFindings(id string) (out []Finding) {
 	return out
 }
 
-// pendingErrorKeys returns the keys of the findings that refusals will become if they go on.
+// pendingErrorKeys returns the incident keys of the findings that recent client errors will become
+// if they persist.
 func (s *Snapshot) pendingErrorKeys() map[string]bool {
 	keys := map[string]bool{}
 	for _, n := range s.Nodes {
@@ -65,9 +67,10 @@ func (s *Snapshot) pendingErrorKeys() map[string]bool {
 
 const newConnections = "new connections"
 
-// findingForStreak returns the finding to which refusals belong, without its texts. Each error and
-// each user has its own, so that a forgotten client hides no outage of another. But one failure of
-// the cluster hits all users, and with changing errors.
+// findingForStreak returns the finding to which an error streak belongs, without its texts. Each
+// error and each user has a separate finding, so that an abandoned client that keeps failing does
+// not hide another client's outage. The exception is a failure of the cluster, which affects all
+// users, and with varying errors.
 func findingForStreak(r kctlmsg.ErrorStreak) Finding {
 	f, user := Finding{ID: clientsRejectedID, Kind: r.Error}, streakUser(r)
 	if r.Handshake {
@@ -97,7 +100,7 @@ func findingForStreak(r kctlmsg.ErrorStreak) Finding {
 	return f
 }
 
-// streakUser returns the principal that all the refusals have in common, or "".
+// streakUser returns the principal that all errors of a streak have in common, or "".
 func streakUser(r kctlmsg.ErrorStreak) string {
 	if r.Various || len(r.Clients) == 0 {
 		return ""
@@ -157,7 +160,8 @@ func (k mergedStreak) names() []Resource {
 	}, func(r Resource) bool { return r.Name == "" })
 }
 
-// evidenceText says who was refused what and why. It leaves out the name that the finding's subject has.
+// evidenceText describes which requests were rejected, from which clients, and why. It omits the
+// name that the finding's subject already has.
 func (k mergedStreak) evidenceText(of Finding) string {
 	what := k.Request + " request"
 	if k.BeforeLogin {
@@ -190,7 +194,8 @@ func (k mergedStreak) evidenceText(of Finding) string {
 	return text
 }
 
-// WithoutUsers cuts the reasons and the clients from a finding about refusals.
+// WithoutUsers removes the error details and the clients from a finding about rejected requests or
+// connections.
 func WithoutUsers(f Finding) Finding {
 	if f.ID == requestsFailingID || f.ID == clientsRejectedID || f.ID == connectionsRejectedID {
 		f.Evidence, _, _ = strings.Cut(f.Evidence, " (")
@@ -276,7 +281,7 @@ func raiseBatchLimit(topic string) string {
 	return "increase the limit with " + humanize.Command("`kctl config set topic %s max.message.bytes=BYTES`", topic)
 }
 
-// knownCauses lists the findings that can explain the refusals, the most exact first.
+// knownCauses lists the ids of the findings that can explain the errors, the most specific first.
 func (k mergedStreak) knownCauses() []string {
 	if !k.ByCluster && !k.BeforeLogin && !strings.HasPrefix(k.Error, "NOT_") {
 		return nil
@@ -302,13 +307,14 @@ func (k mergedStreak) knownCauses() []string {
 	return nil
 }
 
-// MayBeCausedBy reports whether the finding is about refusals that a past finding would have explained.
+// MayBeCausedBy reports whether the finding is about client errors that a past finding would all
+// have explained. Such errors can continue briefly after their cause has ended.
 func (f Finding) MayBeCausedBy(past Finding) bool {
 	unexplained := func(k mergedStreak) bool { return !slices.Contains(k.knownCauses(), past.ID) }
 	return len(f.errorStreaks) > 0 && !slices.ContainsFunc(f.errorStreaks, unexplained)
 }
 
-// causeAmong returns the index of the finding that explains the refusals, or -1.
+// causeAmong returns the index of the finding that explains the errors, or -1.
 func (k mergedStreak) causeAmong(found []Finding, byID map[string][]int) int {
 	for _, id := range k.knownCauses() {
 		for _, i := range byID[id] {
@@ -326,8 +332,8 @@ func (k mergedStreak) causeAmong(found []Finding, byID map[string][]int) int {
 	return -1
 }
 
-// groupUnderKnownCauses moves each finding about refusals below the finding that explains them. It stays
-// a cause of its own while any of its refusals is unexplained.
+// groupUnderKnownCauses moves each finding about client errors below the finding that explains
+// them. It remains a root cause as long as any of its errors is unexplained.
 func groupUnderKnownCauses(found []Finding) []Finding {
 	byID, below := map[string][]int{}, map[int][]Finding{}
 	for i, f := range found {

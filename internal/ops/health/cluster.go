@@ -12,27 +12,28 @@ import (
 // Cluster is the state that the brokers report at one moment.
 type Cluster struct {
 	kctlmsg.Cluster
-	Nodes map[int32]kctlmsg.Node // of brokers that answered
-	Split SplitCluster           // nil unless brokers of other clusters answered too
-	// Source is the address at which the broker RespondingBroker was asked, if that is known.
+	Nodes map[int32]kctlmsg.Node // of the brokers that responded
+	Split SplitCluster           // nil unless brokers of other clusters responded too
+	// Source is the address at which the broker RespondingBroker was queried, if it is known.
 	Source string `json:"-"`
-	// Relayed says that a broker has asked the others through their cluster ports, not as a client.
+	// Relayed indicates that a broker has queried the others through their cluster ports, not as a
+	// client.
 	Relayed bool `json:"-"`
 }
 
 // Member is a registered broker.
 type Member struct {
 	kctlmsg.Broker
-	// State is the broker's state in the metadata. It is "no answer" if the broker does not answer,
-	// and "dead" if the broker is also fenced.
+	// State is the broker's state in the metadata. It is "no answer" if the broker does not
+	// respond, and "dead" if the broker is also fenced.
 	State        string
 	Node         kctlmsg.Node
 	Responded    bool
-	ClusterLevel int32 // in force
-	// Stale says that the cluster has no controller, so the counts are those that were last
-	// recorded.
+	ClusterLevel int32 // in effect
+	// Stale indicates that the cluster has no controller, so the counts are the last recorded ones.
 	Stale bool
-	// Impaired has no cause if the broker is well. It is nil if that is not known.
+	// Impaired has an empty Cause if the broker is healthy. It is nil if the broker's condition is
+	// unknown.
 	Impaired *kctlmsg.ImpairedBroker
 }
 
@@ -55,7 +56,7 @@ func (c Cluster) Members() (out []Member) {
 	return out
 }
 
-// CountInState is the number of members in a state.
+// CountInState returns the number of members whose State is state.
 func (c Cluster) CountInState(state string) int {
 	return len(slices.DeleteFunc(c.Members(), func(m Member) bool { return m.State != state }))
 }
@@ -70,7 +71,7 @@ func (c Cluster) stateOf(id int32) string {
 	return ""
 }
 
-// IsRegistered reports whether the cluster has a broker.
+// IsRegistered reports whether a broker with the given id is registered in the cluster.
 func (c Cluster) IsRegistered(id int32) bool {
 	return slices.ContainsFunc(c.Brokers, func(b kctlmsg.Broker) bool { return b.ID == id })
 }
@@ -80,7 +81,7 @@ func (c Cluster) Voters() []kctlmsg.RaftServer {
 	return slices.DeleteFunc(slices.Clone(c.Servers), func(s kctlmsg.RaftServer) bool { return !s.Voter })
 }
 
-// LiveVoters counts the voters that answered.
+// LiveVoters counts the voters that responded.
 func (c Cluster) LiveVoters() (n int) {
 	for _, v := range c.Voters() {
 		if _, ok := c.Nodes[v.Broker]; ok {
@@ -90,8 +91,8 @@ func (c Cluster) LiveVoters() (n int) {
 	return n
 }
 
-// NewestBroker returns the broker that supports the highest cluster level, which is one of the newest
-// release.
+// NewestBroker returns the broker that supports the highest cluster level, and therefore runs the
+// newest release.
 func (c Cluster) NewestBroker() (best kctlmsg.Node) {
 	for _, n := range c.Nodes {
 		if n.SupportedLevel > best.SupportedLevel {

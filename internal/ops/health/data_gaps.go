@@ -7,23 +7,23 @@ import (
 	"strings"
 )
 
-// NotCheckedID is the id of the findings about data that could not be gathered (Gap). These findings
-// are reported whichever checks are chosen.
+// NotCheckedID is the id of the findings about data that could not be gathered (see DataGap). These
+// findings are reported regardless of which checks are selected.
 const NotCheckedID = "not-checked"
 
-// HangingTxnsGap is DataGap.What when the search for hanging transactions has failed.
+// HangingTxnsGap is the value of DataGap.What when the search for hanging transactions has failed.
 const HangingTxnsGap = "hanging transactions"
 
-// DataGap is something that could not be gathered. The absence of a finding about it therefore proves
-// nothing.
+// DataGap describes input of the checks that could not be gathered. The absence of a finding about
+// that input therefore does not mean that it is healthy.
 type DataGap struct {
 	What, Why string
-	// Excused says that nothing has failed: the user lacks a permission, or the broker does not
-	// support the request. That is the same at every run, so it causes no warning.
+	// Excused indicates that nothing has failed: the user does not have a permission, or the broker
+	// does not support the request. That is the same in every run, so it causes no warning.
 	Excused bool `json:",omitempty"`
-	// Of are the parts that it leaves incomplete. None means all.
+	// Of is the set of snapshot parts that the gap leaves incomplete. Zero means all parts.
 	Of SnapshotParts `json:"-"`
-	// Names is as in a Finding.
+	// Names has the same meaning as Finding.Names.
 	Names []Resource `json:"-"`
 }
 
@@ -41,12 +41,13 @@ func (g DataGap) Finding() Finding {
 	return f
 }
 
-// LeavesUnchecked reports whether the finding is about a failure to gather one of some parts.
+// LeavesUnchecked reports whether the finding is about a failure to gather any of the given parts.
 func (f Finding) LeavesUnchecked(parts SnapshotParts) bool {
 	return f.Severity != Info && f.missingParts&parts != 0
 }
 
-// ungatheredGaps returns the gap of the parts that checks need, and that nobody has asked the brokers for.
+// ungatheredGaps returns a gap for the parts that the checks need but that were never requested
+// from the brokers, or nil if there are none.
 func (s *Snapshot) ungatheredGaps(checks []Check) []DataGap {
 	gap := DataGap{Why: "this information was not requested from the brokers"}
 	for _, c := range checks {
@@ -70,21 +71,22 @@ func (s *Snapshot) ungatheredGaps(checks []Check) []DataGap {
 	return []DataGap{gap}
 }
 
-// hasIncompleteInput reports whether a failure has kept input from a check, at either look.
+// hasIncompleteInput reports whether a failure has left a check's input incomplete, in either
+// snapshot.
 func (s *Snapshot) hasIncompleteInput(gaps []DataGap, c Check) bool {
 	hits := func(g DataGap) bool { return !g.Excused && (g.Of == 0 || g.Of&c.Needs != 0) }
 	return slices.ContainsFunc(gaps, hits) || c.recheckDelay != nil && slices.ContainsFunc(s.latest().Gaps, hits)
 }
 
-// gapFindings returns a finding for each DataGap. If the cluster has lost its quorum, they are marked
-// as consequences of that loss.
+// gapFindings returns a finding for each gap. If the cluster has lost its quorum, they are marked
+// as effects of that loss.
 func (s *Snapshot) gapFindings(gaps []DataGap) (out []Finding) {
 	for _, g := range gaps {
 		f := g.Finding()
 		if !g.Excused {
 			f.brokers = s.quorumLossCauses()
 		}
-		if !g.Excused && g.Of == PartGroups { // a coordinator that cannot write does not answer
+		if !g.Excused && g.Of == PartGroups { // a coordinator that cannot write does not respond
 			f.needsSpaceOn = []int32{unknownBroker}
 		}
 		out = append(out, f)
@@ -92,9 +94,9 @@ func (s *Snapshot) gapFindings(gaps []DataGap) (out []Finding) {
 	return out
 }
 
-// SelectionGaps returns the gaps that arise when only some checks are chosen. An absent broker or
-// controller keeps other checks from seeing anything. If the check that reports the absence is not
-// among the chosen ones, those would wrongly pass.
+// SelectionGaps returns the gaps that arise when only some checks are selected. An absent broker or
+// controller deprives other checks of their input. If the check that reports the absence is not
+// selected, those checks would wrongly pass.
 func (s *Snapshot) SelectionGaps(checks []Check) (gaps []DataGap) {
 	chosen := func(id string) bool { return slices.ContainsFunc(checks, func(c Check) bool { return c.ID == id }) }
 	readsMetadata := func(c Check) bool { return c.Needs&^(PartLogs|PartDisks) != 0 }

@@ -13,14 +13,14 @@ import (
 
 const recordsLostID = "records-lost"
 
-// metadataLog is the topic of a loss that concerns the whole cluster.
+// metadataLog is the topic name in a data loss report that concerns the whole cluster.
 const metadataLog = "__cluster_metadata"
 
 // maxNamedLosses is how many losses of one topic and broker a finding describes.
 const maxNamedLosses = 3
 
-// recordsLost makes a finding for each topic and broker. A past loss keeps no client from working,
-// so it is no reason for an unhealthy cluster.
+// recordsLost returns a finding for each topic and broker with data loss reports. A past loss does
+// not block any client, so it does not make the cluster unhealthy.
 func recordsLost(s *Snapshot) (out []Finding) {
 	listed := map[int32]int{}
 	for _, a := range s.Logs {
@@ -63,7 +63,7 @@ func (s *Snapshot) lossFinding(broker int32, losses []kctlmsg.LostRecords) Findi
 			fixes = append(fixes, fix)
 		}
 	}
-	losses = slices.Clone(losses) // those with a log on the disk are named first
+	losses = slices.Clone(losses) // those whose records were saved on disk come first
 	slices.SortStableFunc(losses, func(a, b kctlmsg.LostRecords) int { return min(len(b.Path), 1) - min(len(a.Path), 1) })
 	for i, l := range losses {
 		if i < maxNamedLosses {
@@ -96,7 +96,8 @@ func (s *Snapshot) lossFinding(broker int32, losses []kctlmsg.LostRecords) Findi
 	return f
 }
 
-// DescribeLoss says in one clause what was lost, why and when, and where the records are kept.
+// DescribeLoss describes in one clause what was lost, why and when, and where the records were
+// saved.
 func DescribeLoss(l kctlmsg.LostRecords) string {
 	if l.Topic == metadataLog {
 		return fmt.Sprintf("the cluster may have lost records (detected %s): %s",

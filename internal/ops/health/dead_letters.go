@@ -12,8 +12,9 @@ const (
 	recordsFailingID      = "records-failing"
 )
 
-// deadLetterDiagnoses tells of a dead-letter topic that cannot work, and of a group whose records all go
-// there. Such a group has no lag, so nothing else shows that it gets no work done.
+// deadLetterDiagnoses reports an unusable dead-letter topic, and a share group that sends all its
+// records to the dead-letter topic. Such a group has no lag, so nothing else shows that it
+// processes no records.
 func deadLetterDiagnoses(p kctlmsg.GroupProgress) (all []Diagnosis) {
 	var kept int64
 	for _, t := range p.Topics {
@@ -41,7 +42,8 @@ func deadLetterDiagnoses(p kctlmsg.GroupProgress) (all []Diagnosis) {
 	return append(all, s)
 }
 
-// DiagnoseDeadLetterTopic says what is wrong with a group's dead-letter topic, and how to mend that.
+// DiagnoseDeadLetterTopic describes what is wrong with a group's dead-letter topic, and how to fix
+// it.
 func DiagnoseDeadLetterTopic(group string, t kctlmsg.DeadLetterTopic) Diagnosis {
 	s := Diagnosis{
 		Reason: ReasonDLQUnusable, Severity: Warning, findingID: deadLettersUnusableID,

@@ -19,7 +19,7 @@ import (
 const requestsDeniedID = "requests-denied"
 
 // IsDenial reports whether the finding is about a recent authorization failure. Any user can cause
-// one with a single request, so alerts, the event history and support bundles leave these out.
+// one with a single request, so alerts, the event history and support bundles omit these findings.
 func (f Finding) IsDenial() bool { return f.ID == requestsDeniedID }
 
 // requestsDenied returns a finding for each user and missing permission, over all brokers.
@@ -75,7 +75,8 @@ var resourceSpellings = map[acl.ResourceType]struct{ noun, flag, placeholder str
 
 var wordBoundary = lazyregexp.New(`([a-z])([A-Z])`)
 
-// missingPermission returns the permission that was denied. The operation is 0 and the name is empty if unknown.
+// missingPermission returns the permission that was denied. The operation is 0 and the name is
+// empty if they are unknown.
 func (k mergedStreak) missingPermission() (op acl.Operation, on Resource) {
 	if p := k.Lacks; p != nil {
 		op, on.Type = acl.Operation(p.Operation), acl.ResourceType(p.ResourceType)
@@ -98,7 +99,7 @@ func (k mergedStreak) missingPermission() (op acl.Operation, on Resource) {
 	return op, on
 }
 
-// grantAdvice says how to allow requests that failed authorization.
+// grantAdvice returns the advice on how to allow requests that failed authorization.
 func (k mergedStreak) grantAdvice() string {
 	if k.Lacks != nil && k.Lacks.DenyACL != "" {
 		return "if the user should have the permission, find the matching Deny ACL with `kctl acl list` and " +

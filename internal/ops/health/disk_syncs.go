@@ -11,17 +11,18 @@ import (
 )
 
 const (
-	// notableDelay is how late syncs must be until a burst is mentioned.
+	// notableDelay is how overdue syncs must be for a burst to be reported.
 	notableDelay = 5 * time.Second
-	// longestBurst is how long syncs may stay late until the disk counts as too slow for its load.
+	// longestBurst is how long syncs may stay overdue before the disk counts as too slow for its
+	// load.
 	longestBurst = 5 * time.Minute
 )
 
 const reduceDiskLoadAdvice = "increase the disk's throughput, add a broker, or throttle each client id with `kctl quota set " +
 	"--default-client-id produce=RATE`, so that the total produce rate stays below the disk's throughput"
 
-// syncsOverdue reports disks that are behind with their syncs. That makes no cluster unhealthy,
-// because the page cache takes the records meanwhile, and clients go on.
+// syncsOverdue reports disks that are behind with their syncs. That does not make the cluster
+// unhealthy, because the page cache absorbs the records in the meantime, and clients continue.
 func syncsOverdue(s *Snapshot) (out []Finding) {
 	for _, m := range s.Members() {
 		for _, d := range m.Node.Dirs {

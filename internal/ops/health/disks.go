@@ -11,16 +11,16 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// The limits for the used share of a log directory. From DiskGrowthThreshold on, a directory is also
-// reported if it grows fast.
+// The thresholds for the used fraction of a log directory. Above DiskGrowthThreshold, a directory
+// is also reported if its usage grows fast.
 const (
 	DiskGrowthThreshold = diskWarning / 2
 	diskWarning         = 0.85
 	diskCritical        = 0.95
 )
 
-// WriteFailures are the findings about log directories, replicas and metadata logs that refuse
-// writes. The evidence of each names its broker.
+// WriteFailures returns the findings about log directories, replicas and metadata logs that reject
+// writes. The evidence of each finding names its broker.
 func WriteFailures(c Cluster) []Finding {
 	s := &Snapshot{Cluster: c}
 	return slices.Concat(dirProblemCheck(kctlmsg.DirOffline)(s), dirProblemCheck(kctlmsg.DirStalled)(s),
@@ -148,7 +148,8 @@ func diskRecheckDelay(s *Snapshot) time.Duration {
 	return 0
 }
 
-// disksFilling only warns. However full a disk is, the cluster is healthy until it refuses writes.
+// disksFilling reports disks that are nearly full or are filling fast. However full a disk is, the
+// cluster stays healthy until the disk rejects writes.
 func disksFilling(s *Snapshot) (out []Finding) {
 	disks, others := s.fileSystems()
 	for _, d := range disks {
@@ -176,7 +177,8 @@ func disksFilling(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// growthReport returns the directory of a disk, if its broker reports growth.
+// growthReport returns the broker's report on a disk's directory, if the snapshot includes the
+// brokers' measurements of growth.
 func (s *Snapshot) growthReport(d Disk) (kctlmsg.LogDir, bool) {
 	for _, dir := range s.Nodes[d.Broker].Dirs {
 		if s.Growth && dir.Path == d.Path {
@@ -186,9 +188,10 @@ func (s *Snapshot) growthReport(d Disk) (kctlmsg.LogDir, bool) {
 	return kctlmsg.LogDir{}, false
 }
 
-// growth returns by how many bytes a disk's use has grown in a span of time, or a span of 0 if that
-// is unknown. For a Kafka broker, it compares the two snapshots. That would mislead for a Karst
-// broker, which allocates its journal and its segments in steps, and reports its steady growth.
+// growth returns by how many bytes a disk's usage has grown during span, or a span of 0 if that is
+// unknown. For an Apache Kafka broker, it compares the two snapshots. That would be misleading for
+// a Karst broker, which allocates its journal and its segments in steps, so a Karst broker reports
+// its steady growth itself.
 func (s *Snapshot) growth(d Disk) (bytes int64, span time.Duration) {
 	if dir, ok := s.growthReport(d); ok {
 		return dir.Grown, time.Duration(dir.GrownInMs) * time.Millisecond
@@ -203,15 +206,15 @@ func (s *Snapshot) growth(d Disk) (bytes int64, span time.Duration) {
 	return 0, 0
 }
 
-// isFull reports whether a disk refuses producers.
+// isFull reports whether a disk is so full that produce requests are rejected.
 func (s *Snapshot) isFull(d Disk) bool {
 	return slices.ContainsFunc(s.Nodes[d.Broker].DirProblems, func(p kctlmsg.DirProblem) bool {
 		return p.Path == d.Path && p.Kind == kctlmsg.DirFull
 	})
 }
 
-// timeUntilFull estimates from a disk's growth how long it will take to reach its reserve. The
-// result soon is false if that is more than 12 hours, or if the disk refuses producers already.
+// timeUntilFull estimates from a disk's growth how long it will take to reach its reserve. soon is
+// false if that is more than 12 hours, or if the disk already rejects writes.
 func (s *Snapshot) timeUntilFull(d Disk) (left time.Duration, soon bool) {
 	if s.isFull(d) {
 		return 0, false

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	diskTargetUsage = 0.80 // the used share to which the advice brings a disk
-	diskSpareUsage  = 0.70 // a disk below this can take partitions
+	diskTargetUsage = 0.80 // the used fraction that the advice aims for
+	diskSpareUsage  = 0.70 // a disk below this can accept more partitions
 )
 
 // freeSpaceFix is the advice for a full disk if no command is known to free enough.
@@ -23,7 +23,8 @@ const freeSpaceFix = "add disk space, or lower retention.ms or retention.bytes (
 	"cleanup.policy=compact topics shrink only by compaction, after min.compaction.lag.ms. Also check the disk for " +
 	"non-Karst files"
 
-// LowSpaceDisk is a disk that is full or nearly so.
+// LowSpaceDisk is a disk that is full or nearly full. Support bundles encode it as JSON, under its
+// field names.
 type LowSpaceDisk struct {
 	Broker int32
 	kctlmsg.Disk
@@ -31,7 +32,7 @@ type LowSpaceDisk struct {
 	Largest []kctlmsg.LogSegments // of the largest topics that retention.bytes would shrink
 }
 
-// LowSpaceDisks lists the disks for which the checks will advise how to make room.
+// LowSpaceDisks lists the disks for which the checks will advise how to free space.
 func LowSpaceDisks(s *Snapshot, checks []Check) (out []LowSpaceDisk) {
 	if !slices.ContainsFunc(checks, func(c Check) bool { return isAboutDiskSpace(c.ID) }) {
 		return nil
@@ -54,14 +55,15 @@ func LowSpaceDisks(s *Snapshot, checks []Check) (out []LowSpaceDisk) {
 
 func isAboutDiskSpace(id string) bool { return id == "dir-full" || id == "disk-filling" }
 
-// withSpaceAdvice gives a finding about a directory's space its fix. That begins with a command that
-// is enough, if one is known: a move if some disk has room, and only otherwise a deletion. But a
-// shorter default that is not in force yet comes first, since it is the likely cause. Stray logs come
-// before any record that is still served, and so do other programs' files if they fill the disk.
+// withSpaceAdvice sets the fix of a finding about a directory's free space. The fix begins with a
+// command that frees enough, if one is known: a rebalance if another disk has space, and only
+// otherwise a deletion. But a shorter default retention that is not yet in effect comes first,
+// because it is the likely cause. Deleting stray logs is advised before deleting any record that is
+// still served, and so is deleting other programs' files if they fill the disk.
 func withSpaceAdvice(s *Snapshot, f Finding, broker int32, path string) Finding {
 	otherFiles := otherFilesFix(s.Nodes[broker].Dirs, path)
 	f.Fix = cmp.Or(otherFiles, freeSpaceFix)
-	disk := LowSpaceDisk{Broker: broker, Paths: []string{path}} // of unknown content unless it is found
+	disk := LowSpaceDisk{Broker: broker, Paths: []string{path}} // its logs are unknown unless it is found below
 	for _, d := range s.Crowded {
 		if d.Broker == broker && slices.Contains(d.Paths, path) {
 			disk = d
@@ -91,8 +93,8 @@ func withSpaceAdvice(s *Snapshot, f Finding, broker int32, path string) Finding 
 	return f
 }
 
-// otherFilesFix is the advice for a disk of whose used space the broker's logs take less than a
-// tenth, as on a laptop. It is "" for other disks.
+// otherFilesFix returns the advice for a disk on which the broker's logs account for less than a
+// tenth of the used space, as on a laptop. It returns "" for other disks.
 func otherFilesFix(dirs []kctlmsg.LogDir, path string) string {
 	disks := kctlmsg.Disks(dirs)
 	i := slices.IndexFunc(disks, func(d kctlmsg.Disk) bool { return slices.Contains(d.Paths, path) })
@@ -118,7 +120,8 @@ func otherFilesFix(dirs []kctlmsg.LogDir, path string) string {
 		humanize.Size(logs), humanize.Size(disks[i].Usable), humanize.Size(reserve))
 }
 
-// bytesDueForDeletion returns what the present retention.bytes frees. A follower waits for its leader to do so.
+// bytesDueForDeletion returns the bytes that the current retention.bytes will free. A follower
+// deletes them only after its leader has.
 func (d LowSpaceDisk) bytesDueForDeletion() (n int64) {
 	for _, l := range d.Largest {
 		n += l.Freed(-1, l.RetentionBytes)
@@ -126,7 +129,8 @@ func (d LowSpaceDisk) bytesDueForDeletion() (n int64) {
 	return n
 }
 
-// minUsefulMoveSize returns how large a log another disk must at least take for moves to help, or 0.
+// minUsefulMoveSize returns the size of the log that another disk must be able to accept for moving
+// logs to free enough space, or 0 if that is unknown.
 func (d LowSpaceDisk) minUsefulMoveSize() int64 {
 	var sizes []int64
 	for _, l := range d.Largest {
@@ -141,8 +145,8 @@ func (d LowSpaceDisk) minUsefulMoveSize() int64 {
 	return 0
 }
 
-// hasSpaceElsewhere reports whether another disk of the broker has room for a log, or another broker
-// that lacks some of its partitions.
+// hasSpaceElsewhere reports whether a log of the given size fits on another disk of the broker, or
+// on another broker that does not already host all of this broker's partitions.
 func hasSpaceElsewhere(s *Snapshot, broker int32, path string, logBytes int64) bool {
 	disks, others := s.fileSystems()
 	at := slices.IndexFunc(disks, func(d Disk) bool {
@@ -160,16 +164,17 @@ func hasSpaceElsewhere(s *Snapshot, broker int32, path string, logBytes int64) b
 	})
 }
 
-// bytesAbove returns the bytes that are used beyond a share of the disk.
+// bytesAbove returns the number of used bytes above the given fraction of the disk.
 func (d LowSpaceDisk) bytesAbove(share float64) int64 {
 	return int64((d.Used() - share) * float64(d.Total))
 }
 
-// bytesToFree returns the bytes that must be freed to end the refusals, or without any the warning.
+// bytesToFree returns how many bytes must be freed for the disk to accept writes again or, if it
+// still accepts writes, for the warning to end.
 func (d LowSpaceDisk) bytesToFree() int64 { return cmp.Or(d.Lacks, d.bytesAbove(diskWarning)) }
 
-// deletionAdvice advises the mildest deletion that ends the trouble, if possible with room to spare. It
-// advises none that would not be enough.
+// deletionAdvice recommends the smallest deletion that solves the problem, with some headroom if
+// possible. It never recommends a deletion that would not be enough.
 func (d LowSpaceDisk) deletionAdvice() (advice string, topics []string) {
 	if len(d.Largest) == 0 {
 		return "", nil
@@ -202,8 +207,8 @@ func (d LowSpaceDisk) deletionAdvice() (advice string, topics []string) {
 		"retention.bytes to help", []string{d.Largest[0].Topic}
 }
 
-// retentionThatFrees finds about the highest retention.bytes that frees more than the wanted bytes,
-// and the topics that need it. freed is 0 if there is none.
+// retentionThatFrees finds approximately the highest retention.bytes that frees more than the
+// wanted bytes, and the topics on which to set it. freed is 0 if there is no such value.
 func (d LowSpaceDisk) retentionThatFrees(wanted int64) (keep, freed int64, topics []string) {
 	const unit = 64 << 10
 	for keep = d.Total / unit * unit; keep > 0; keep = keep / unit * 7 / 8 * unit {

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// ToEvent returns an event with the finding in place of its own.
+// ToEvent returns e with the fields that describe a finding set from f.
 func (f Finding) ToEvent(e kctlmsg.Event) kctlmsg.Event {
 	e.Name, e.Severity, e.Subject, e.Text, e.Fix = f.ID, string(f.Severity), f.Subject, f.Evidence, f.Fix
 	e.Topic, e.Group, e.Mirror, e.Cause = f.Topic, f.Group, f.Mirror, f.Cause
@@ -34,8 +34,8 @@ func findingFromEvent(e kctlmsg.Event) Finding {
 	return f
 }
 
-// RedactEvents is Redact for the history. It hides kinds of events that only a later release knows,
-// since it cannot tell what they name.
+// RedactEvents is like Redact, for the event history. It hides the kinds of events that only a
+// later release knows, because it cannot determine which resources they name.
 func RedactEvents(events []kctlmsg.Event, viewer AuthorizeFunc) (visible []kctlmsg.Event) {
 	for _, e := range events {
 		f, shown := findingFromEvent(e), false
@@ -53,8 +53,9 @@ func RedactEvents(events []kctlmsg.Event, viewer AuthorizeFunc) (visible []kctlm
 	return visible
 }
 
-// redactChange hides a change of something that the reader may not describe, and the details of
-// one whose settings the reader may not see. Users, ACLs and quotas count as settings of the cluster.
+// redactChange hides a change to a resource that the viewer may not describe. If the viewer may not
+// see the resource's settings, it hides only the details. Users, ACLs and quotas count as settings
+// of the cluster.
 func redactChange(f Finding, viewer AuthorizeFunc) (_ Finding, shown bool) {
 	about := []Resource{clusterResource(f.Setting && f.Topic+f.Group+f.Mirror == "")}
 	if f.Topic != "" {
@@ -71,7 +72,7 @@ func redactChange(f Finding, viewer AuthorizeFunc) (_ Finding, shown bool) {
 	return f, !slices.ContainsFunc(about, viewer.cannotDescribe)
 }
 
-// EventText says in one line what has happened.
+// EventText describes an event in one line.
 func EventText(e kctlmsg.Event) string {
 	switch {
 	case e.Kind == kctlmsg.EventFindingBegan:
@@ -84,7 +85,8 @@ func EventText(e kctlmsg.Event) string {
 	return fmt.Sprintf("%s ended after %s (%s)", e.Name, humanize.Duration(e.Time.Sub(e.Since)), e.Subject)
 }
 
-// RequestedBy says who has ordered a change, and from where. It is empty for other events.
+// RequestedBy describes the user, address and client that requested a change. It returns "" for
+// other events.
 func RequestedBy(e kctlmsg.Event) string {
 	who := strings.TrimPrefix(e.User, "User:")
 	if e.Address != "" {
@@ -96,17 +98,18 @@ func RequestedBy(e kctlmsg.Event) string {
 	return who
 }
 
-// EventGroup is a row of the history for people: an event or several equal ones, with their effects.
+// EventGroup is one row of the event history as it is displayed: an event, or several similar
+// events merged into one, together with their effects.
 type EventGroup struct {
 	kctlmsg.Event
 	Effects []kctlmsg.Event
 }
 
-// eventGroupSpan is how close in time findings must begin, or end, to be told as one incident.
+// eventGroupSpan is how close in time findings must begin, or end, to be shown as one EventGroup.
 const eventGroupSpan = 2 * time.Minute
 
-// MergeEvents joins equal findings that began or ended together, as MergeFindings does, and puts effects
-// under their causes. The newest come first, in the argument and in the result.
+// MergeEvents merges similar findings that began or ended together, as MergeFindings does, and
+// groups effects under their causes. Both the argument and the result are ordered newest first.
 func MergeEvents(events []kctlmsg.Event) []EventGroup {
 	all := mergeSimilarEvents(events)
 	placed := make([]bool, len(all))
@@ -126,7 +129,7 @@ func MergeEvents(events []kctlmsg.Event) []EventGroup {
 
 func mergeSimilarEvents(events []kctlmsg.Event) (out []EventGroup) {
 	var bursts [][]kctlmsg.Event
-	latest := map[string]int{} // for each shape, its index in bursts
+	latest := map[string]int{} // for each merge key, its index in bursts
 	for _, e := range slices.Backward(events) {
 		if !e.IsFinding() || isOutage(e.Name) {
 			out = append(out, EventGroup{Event: e})
@@ -150,7 +153,8 @@ func mergeSimilarEvents(events []kctlmsg.Event) (out []EventGroup) {
 	return out
 }
 
-// mergeBurst dates a burst by its first beginning and its last end.
+// mergeBurst merges similar events into one, which spans from the earliest beginning to the latest
+// end.
 func mergeBurst(burst []kctlmsg.Event) kctlmsg.Event {
 	var all []Finding
 	joined := burst[0]
@@ -171,7 +175,8 @@ func isOutage(id string) bool {
 	return id == brokerDownID || id == "broker-impaired" || id == "link-impaired" || id == "certificate-refused"
 }
 
-// causeOf returns the nearest incident that the finding at i names as its cause, or nil.
+// causeOf returns the event group, nearest in time, that the finding at index i names as its cause,
+// or nil.
 func causeOf(all []EventGroup, i int) (cause *EventGroup) {
 	effect, nearest := &all[i].Event, eventGroupSpan
 	if !findingFromEvent(*effect).IsNested() {
@@ -203,15 +208,17 @@ func isNamedBy(cause string, e kctlmsg.Event) bool {
 		slices.Contains(brokerNumber().FindAllString(cause, -1), brokerNumber().FindString(e.Subject))
 }
 
-// HistoryGapNote says what a history lacks.
+// HistoryGapNote describes a gap in the event history for display.
 type HistoryGapNote struct {
 	Reason kctlmsg.GapReason
 	Text   string
-	// Expected says that nothing has gone wrong: every history begins at some time.
+	// Expected indicates that the gap is not a failure. For example, every history begins at some
+	// time.
 	Expected bool
 }
 
-// HistoryGapNotes puts the gaps of a history into words. Brokers with the same gap share a sentence.
+// HistoryGapNotes describes the gaps in the event history. Brokers with the same gap share one
+// note.
 func HistoryGapNotes(gaps []kctlmsg.EventGap) (notes []HistoryGapNote) {
 	for len(gaps) > 0 {
 		first, until := gaps[0], gaps[0].Until

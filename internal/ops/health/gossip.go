@@ -22,8 +22,9 @@ func (s *Snapshot) gossipUnreached() map[int32][]int32 {
 
 func gossipRecheckDelay(s *Snapshot) time.Duration { return recheckIf(len(s.gossipUnreached()) > 0) }
 
-// gossipUnreachable reports the gossip ports that are closed in both snapshots. A firewall may also
-// stop a broker's own connections, so its word does not count against one that more can reach.
+// gossipUnreachable reports the gossip ports that are unreachable in both snapshots. A firewall may
+// also block a broker's outgoing connections. So a broker's report about another one is ignored if
+// more brokers fail to reach the reporter than fail to reach the other one.
 func gossipUnreachable(s *Snapshot) (out []Finding) {
 	first, second := s.gossipUnreached(), s.latest().gossipUnreached()
 	for _, m := range s.Members() {

@@ -15,7 +15,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// DiagnosisReason identifies a kind of Diagnosis about a consumer group's progress. Scripts select by it.
+// DiagnosisReason identifies a kind of Diagnosis of a consumer group's progress. Scripts depend on
+// its values.
 type DiagnosisReason string
 
 // The reasons.
@@ -44,7 +45,7 @@ const (
 	ReasonUpToDate        DiagnosisReason = "up-to-date"
 )
 
-// reasonOrder is the order in which equally urgent sentences are listed.
+// reasonOrder is the order in which equally urgent diagnoses are listed.
 var reasonOrder = [...]DiagnosisReason{
 	ReasonLost, ReasonDiscarded, ReasonDLQUnusable, ReasonRecordsFailing, ReasonLossImminent, ReasonBlockedByTxn, ReasonRebalancing, ReasonLocksExpiring, ReasonStuck, ReasonInFlightLimit, ReasonThrottled,
 	ReasonFallingBehind, ReasonCompacted, ReasonUnknown, ReasonNoMembers, ReasonOffsetsExpiring, ReasonBehind, ReasonCatchingUp, ReasonLongProcessing, ReasonDeferred, ReasonKeepingUp, ReasonUpToDate,
@@ -54,34 +55,34 @@ const (
 	// behindThreshold is the time lag from which a group counts as behind. A shorter lag is normal,
 	// because clients commit only every few seconds.
 	behindThreshold = 30 * time.Second
-	// lossHorizon is how far ahead a loss to retention is announced.
+	// lossHorizon is how far in advance a loss of records to retention is reported.
 	lossHorizon = 24 * time.Hour
 	// rateTolerance is the fraction by which two rates may differ and still count as equal.
 	rateTolerance = 0.1
-	// commitNoise is a fraction of the rate of new records. A lag that grows more slowly than that
-	// may be an effect of the timing of commits alone.
+	// commitNoise is a fraction of the produce rate. A lag that grows more slowly than this may be
+	// merely an effect of the timing of commits.
 	commitNoise = 0.02
-	// A partition is named as far behind if its time lag is outlierFactor times that of most
+	// A partition is reported as far behind if its time lag is outlierFactor times that of most
 	// partitions.
 	outlierFactor = 5
 )
 
-// Diagnosis is one statement about a group's progress. Its Severity is Warning for a problem, Info
-// for something that may be intended, and empty if all is well.
+// Diagnosis is one statement about a group's progress, with advice. Its Severity is Warning for a
+// problem, Info for something that may be intended, and empty if all is well.
 type Diagnosis struct {
 	Reason       DiagnosisReason
 	Severity     Severity
 	Text, Advice string
-	Topic        string // the topic that the sentence is about, if any
-	Partition    int32  // the partition that is Held or Stuck, or far behind the others
+	Topic        string // the topic that the diagnosis is about, if any
+	Partition    int32  // the partition that is blocked, stuck, or far behind the others
 
-	weight       float64 // of the sentences with one reason, the heaviest is shown
+	weight       float64 // of the diagnoses with the same reason, the highest is shown
 	skipsRecords bool    // the group's offset is beyond the end of a log
-	findingID    string  // the id of its finding, if it has one of its own
+	findingID    string  // set if the diagnosis has a finding of its own
 }
 
-// DiagnoseGroup says how a group progresses and why, the most urgent sentence first. There is at least
-// one sentence, and at most one for each reason. It states only what p shows.
+// DiagnoseGroup describes how a group is progressing and why, with the most urgent diagnosis first.
+// It returns at least one diagnosis, and at most one for each reason. It states only what p shows.
 func DiagnoseGroup(p kctlmsg.GroupProgress) []Diagnosis {
 	seen := map[DiagnosisReason]bool{}
 	all := slices.DeleteFunc(allDiagnoses(p), func(s Diagnosis) bool {
@@ -95,7 +96,7 @@ func DiagnoseGroup(p kctlmsg.GroupProgress) []Diagnosis {
 	return all
 }
 
-// allDiagnoses returns what there is to say about each of a group's topics, the most urgent first.
+// allDiagnoses returns every diagnosis of a group and of each of its topics, the most urgent first.
 func allDiagnoses(p kctlmsg.GroupProgress) []Diagnosis {
 	if p.LeftOut {
 		return []Diagnosis{{Reason: ReasonUnknown, Severity: Info, Text: "The group's lag was not measured, because " +
@@ -124,7 +125,7 @@ func allDiagnoses(p kctlmsg.GroupProgress) []Diagnosis {
 	return all
 }
 
-// IsCaughtUp reports whether a group is known to have had all records of its topics.
+// IsCaughtUp reports whether a group is known to have consumed all records of its topics.
 func IsCaughtUp(p kctlmsg.GroupProgress) bool {
 	return p.AtMs != 0 && !slices.ContainsFunc(p.Topics, func(t kctlmsg.TopicProgress) bool {
 		return t.Lag+t.Lost+t.Queue.Paused+t.Queue.Delayed+t.Queue.Kept > 0 || t.Unmeasured+t.Ahead+len(t.Beyond) > 0
@@ -169,20 +170,20 @@ func healthyDiagnosis(p kctlmsg.GroupProgress) Diagnosis {
 	return s
 }
 
-// keepsUpWithProducers reports whether the rates show that a group with a short lag is reading. Reading
-// at half the rate of new records is enough, because commits come some seconds after the records.
+// keepsUpWithProducers reports whether the rates show that a group with a small lag is consuming.
+// Half the produce rate is enough, because offsets are committed a few seconds after the records
+// arrive.
 func keepsUpWithProducers(t kctlmsg.TopicProgress) bool {
 	return t.Lag == 0 || t.SpanMs > 0 && 2*t.Read >= t.Arrived
 }
 
-// topicProgress holds the data from which the sentences about a group's progress in one topic are
-// built.
+// topicProgress holds the data from which a group's progress in one topic is diagnosed.
 type topicProgress struct {
 	kctlmsg.TopicProgress
 	group        string
 	members      int
 	now          time.Time
-	multiTopic   bool // the group has other topics, so sentences name this one
+	multiTopic   bool // the group has other topics, so the texts name this one
 	activity     kctlmsg.Activity
 	replaced     bool
 	membersBusy  bool // see kctlmsg.LockStats.KeepMembersBusy
@@ -197,11 +198,11 @@ func warningIf(yes bool) Severity {
 	return Info
 }
 
-// isOverdue reports whether the group's oldest unread record is older than its habits explain. Like
-// isBehind, it does not rely on timestamps alone.
+// isOverdue reports whether the group's oldest unconsumed record is older than the group's typical
+// commit delay explains. Like isBehind, it does not rely on timestamps alone.
 func (t topicProgress) isOverdue() bool {
 	allowedMs := max(lag.StallThresholdMs(t.activity.Habit), t.SpanMs)
-	// A long wait for a commit does not count here if the rule for a stall excuses it.
+	// A long wait for a commit does not count here if lag.Stalled does not consider it a stall.
 	if wait := t.now.Sub(t.waitingSince); wait >= 3*behindThreshold && !t.stalled && !t.membersBusy {
 		allowedMs += wait.Milliseconds()
 	}
@@ -249,7 +250,8 @@ func (t topicProgress) diagnoses() (all []Diagnosis) {
 	if s, ok := t.stopped(); ok {
 		return append(all, s)
 	}
-	// After the last member has left, the rate of reading is that of the past, or of a reset.
+	// After the last member has left, the measured consume rate reflects past activity or an offset
+	// reset.
 	if !t.Subscribed && t.Read == 0 || t.members == 0 && t.activity.Joined {
 		return append(all, t.unconsumedDiagnosis())
 	}
@@ -282,9 +284,9 @@ func (t topicProgress) lostToRetention() []Diagnosis {
 	}}
 }
 
-// committedBeyondEnd reports a committed offset beyond the end of a log that has lost records, as
-// after a replaced disk. The lag is then unknown, and the group never gets the records that are
-// written until the log has reached that offset again.
+// committedBeyondEnd reports a committed offset beyond the end of a log that has lost records, for
+// example after a disk was replaced. The lag is then unknown, and the group will skip the records
+// that are written until the log reaches that offset again.
 func (t topicProgress) committedBeyondEnd() []Diagnosis {
 	if len(t.Beyond) == 0 {
 		return nil
@@ -306,12 +308,12 @@ func (t topicProgress) committedBeyondEnd() []Diagnosis {
 // unread record; retention deletes whole segments, so the loss may come later.
 func (t topicProgress) retentionRisk() []Diagnosis {
 	if t.Lag+t.Queue.Paused+t.Queue.Delayed+t.Queue.Kept == 0 || t.Subscribed && t.SpanMs == 0 {
-		return nil // whether it reads is not known yet
+		return nil // whether the group is consuming is not known yet
 	}
 	left, setting, enough := math.Inf(1), "", ""
 	for i, r := range []kctlmsg.RetentionUsage{t.ByAge, t.BySize} {
-		// The lag of a reading group goes up and down, which predicts nothing while it is far from
-		// the limit of retention.
+		// The lag of an active group fluctuates, so its trend predicts nothing while it is far from
+		// the retention limit.
 		near := r.Used >= 0.5 || t.Read == 0 && t.timeLag() >= behindThreshold && (t.stalled || !t.Subscribed)
 		if seconds := (1 - r.Used) / r.PerSecond; near && r.PerSecond > 0 && seconds < left {
 			left, setting = seconds, [...]string{"retention.ms", "retention.bytes"}[i]
@@ -391,7 +393,7 @@ func (t topicProgress) inspectAdvice(s kctlmsg.WaitingPartition) string {
 }
 
 func (t topicProgress) throttled() []Diagnosis {
-	if t.Throttled == 0 || !t.Subscribed && t.Read == 0 { // the throttled reader is not this group
+	if t.Throttled == 0 || !t.Subscribed && t.Read == 0 { // the throttled consumer is not this group
 		return nil
 	}
 	return []Diagnosis{{
@@ -429,8 +431,8 @@ func (t topicProgress) unconsumedDiagnosis() Diagnosis {
 	return s
 }
 
-// compareRates compares the group's rate of reading with the rate of writing. If another sentence
-// already explains the lag, it adds a sentence only when the lag grows.
+// compareRates compares the group's consume rate with the produce rate. If another diagnosis
+// already explains the lag, it adds one only when the lag is growing.
 func (t topicProgress) compareRates(explained bool) []Diagnosis {
 	behind := t.isBehind()
 	s := Diagnosis{Reason: ReasonBehind, Severity: Info, weight: float64(t.Lag)}
@@ -442,8 +444,7 @@ func (t topicProgress) compareRates(explained bool) []Diagnosis {
 	growth := fmt.Sprintf("The group is %s, and the lag is growing by %s: it consumes %s.",
 		distance, FormatRate((arrive-read)/seconds), rates)
 	outlier := t.hasOutlier() && t.Subscribed
-	// If one partition of many stands still, the rates differ only a little, but they do so
-	// permanently.
+	// If one of many partitions is stalled, the rates differ only slightly, but permanently.
 	falls := arrive > read*(1+rateTolerance) || arrive > read && (outlier || t.Stuck.Partitions > 0)
 	switch {
 	case behind && falls:
@@ -451,7 +452,7 @@ func (t topicProgress) compareRates(explained bool) []Diagnosis {
 		if arrive > read*(1+rateTolerance) {
 			s.Text = fmt.Sprintf("The group consumes %s, so its lag is growing. The group is now %s.", rates, distance)
 		}
-		// For a group that does no work, the rule for a stall decides.
+		// For a group that consumes nothing, the stall detection decides whether to warn.
 		s.Severity = warningIf((t.Read > 0 || t.membersBusy) && t.isOverdue())
 		if !explained {
 			s.Advice = t.speedUpAdvice()
@@ -521,7 +522,7 @@ func (t topicProgress) secondsLeft() float64 {
 	return float64(t.Lag) / float64(t.Read-t.Arrived) * float64(t.SpanMs) / 1000
 }
 
-// roundedDuration writes seconds in one rounded unit: "3 minutes".
+// roundedDuration formats seconds in one rounded unit, such as "3 minutes".
 func roundedDuration(seconds float64) string {
 	for _, u := range []struct {
 		name       string
@@ -534,7 +535,7 @@ func roundedDuration(seconds float64) string {
 	return humanize.Count(max(1, int64(math.Round(seconds))), "second")
 }
 
-// clockTime writes a past time, with its date unless it is recent.
+// clockTime formats a past time, and includes the date unless the time is recent.
 func clockTime(at, now time.Time) string {
 	if now.Sub(at) < 20*time.Hour {
 		return at.UTC().Format("15:04 UTC")
@@ -554,7 +555,8 @@ func displayName(name string) string {
 	return strconv.Quote(name)
 }
 
-// groupArgument is a group's name for humanize.Command, or a placeholder if no command can show it.
+// groupArgument returns a group's name for humanize.Command, or a placeholder if the name cannot be
+// printed in a command.
 func groupArgument(name string) string {
 	unfit := func(r rune) bool { return r == '`' || !unicode.IsPrint(r) }
 	if len(name) > 255 || strings.ContainsFunc(name, unfit) {
@@ -563,8 +565,8 @@ func groupArgument(name string) string {
 	return name
 }
 
-// RedactProgress returns the part of p that a user may know, given which topics and transactional ids the
-// user may describe.
+// RedactProgress returns the part of p that a user may see, given which topics and transactional
+// ids the user may describe.
 func RedactProgress(p kctlmsg.GroupProgress, seesTopic, seesTxn func(string) bool) kctlmsg.GroupProgress {
 	whole := p.Topics
 	p.Topics = slices.DeleteFunc(slices.Clone(p.Topics), func(t kctlmsg.TopicProgress) bool { return !seesTopic(t.Topic) })
@@ -580,21 +582,21 @@ func RedactProgress(p kctlmsg.GroupProgress, seesTopic, seesTxn func(string) boo
 	p.Rebalances = slices.Clone(p.Rebalances)
 	for i, r := range p.Rebalances {
 		p.Rebalances[i].Reason = ""
-		if missedPoll(r) { // clients name topics in other reasons
+		if missedPoll(r) { // other reasons from clients may name topics
 			p.Rebalances[i].Reason = pollTimeout
 		}
 	}
 	return p
 }
 
-// GroupRates is a group's rates over all its topics, in records per second.
+// GroupRates holds a group's rates, summed over all its topics, in records per second.
 type GroupRates struct {
 	ConsumeRate, ProduceRate float64
-	TimeToCatchUp            time.Duration // until it has caught up in all; 0: it keeps up; negative: never
+	TimeToCatchUp            time.Duration // in all topics; 0: it keeps up; negative: never
 }
 
-// GroupRatesOf sums up a group's rates of reading and of new records. It returns false while a rate is
-// not known.
+// GroupRatesOf sums up a group's consume and produce rates. It returns false while any rate is
+// unknown.
 func GroupRatesOf(p kctlmsg.GroupProgress) (rates GroupRates, known bool) {
 	for _, t := range p.Topics {
 		if t.SpanMs == 0 {

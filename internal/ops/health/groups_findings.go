@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// The findings that each stand for one kind of Diagnosis, so that no other trouble hides them.
+// The ids of the findings that each represent one kind of Diagnosis, so that no other problem of
+// the group can hide them.
 const (
 	groupStoppedID     = "group-stopped"
 	groupLostID        = "group-lost-records"
@@ -19,8 +20,8 @@ const (
 
 func hasOwnFinding(s Diagnosis) bool { return s.findingID != "" }
 
-// GroupProblem returns what `kctl doctor` reports about a group: its most urgent warning, and whether it
-// is throttled. It leaves out what has a finding of its own.
+// GroupProblem returns what the check group-trouble reports about a group: its most urgent warning,
+// and whether it is throttled. It excludes diagnoses that have a finding of their own.
 func GroupProblem(p kctlmsg.GroupProgress) (s Diagnosis, ok bool) {
 	all := slices.DeleteFunc(allDiagnoses(p), hasOwnFinding)
 	if len(all) == 0 {
@@ -37,17 +38,20 @@ func GroupProblem(p kctlmsg.GroupProgress) (s Diagnosis, ok bool) {
 	return s, s.Severity == Warning || throttled >= 0
 }
 
-// GroupHasFinding reports whether any check has something to say about a group.
+// GroupHasFinding reports whether any check produces a finding about a group.
 func GroupHasFinding(p kctlmsg.GroupProgress) bool {
 	_, hasProblem := GroupProblem(p)
 	return hasProblem || slices.ContainsFunc(allDiagnoses(p), hasOwnFinding)
 }
 
-// groupProblems makes a finding of each group with a problem. For a group without members its
-// severity is only Info, because every experiment with a consumer leaves such a group. The same
-// holds for a group that is throttled and has no other problem. No experiment leaves an offset
-// beyond the end, so that is always a warning. So is a loss of a service or a periodic job, and a
-// queue that compaction thins out while its workers are away.
+// groupProblems returns a finding for each group with a problem. For a group without members the
+// severity is only Info, because every short-lived test consumer leaves such a group behind. The
+// same holds for a group that is throttled and has no other problem.
+//
+// Some problems are warnings even without members: an offset beyond the log end, which no test
+// consumer causes; records lost by a long-running service or a periodic job; a rebalance loop; and
+// a share group on a compacted topic, where compaction deletes records while the consumers are
+// away.
 func groupProblems(s *Snapshot) (out []Finding) {
 	for _, p := range s.Groups {
 		first, ok := GroupProblem(p)
@@ -65,7 +69,8 @@ func groupProblems(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// groupsWithDiagnosis returns the rule of a finding that stands for one kind of Diagnosis.
+// groupsWithDiagnosis returns the check function for a finding that represents one kind of
+// Diagnosis.
 func groupsWithDiagnosis(id string) func(*Snapshot) []Finding {
 	return func(s *Snapshot) (out []Finding) {
 		for _, p := range s.Groups {
@@ -92,8 +97,9 @@ func groupFinding(p kctlmsg.GroupProgress, s Diagnosis) Finding {
 	}
 }
 
-// groupsLeftOut tells of the groups that the budget for measuring lag did not reach. That is no
-// DataGap, since it lasts while applications leave groups behind, and the other groups are checked.
+// groupsLeftOut reports the groups whose lag was not measured, because the measurement budget was
+// exhausted. That is not a DataGap, because it lasts for as long as applications leave unused
+// groups behind, and the other groups are still checked.
 func groupsLeftOut(s *Snapshot) []Finding {
 	if s.GroupsLeftOut == 0 {
 		return nil
@@ -113,7 +119,8 @@ func groupsLeftOut(s *Snapshot) []Finding {
 	return []Finding{f}
 }
 
-// WithoutGroupChecks leaves out the checks that measure all groups, which is costly in a large cluster.
+// WithoutGroupChecks removes the checks that measure all groups, which is expensive in a large
+// cluster.
 func WithoutGroupChecks(checks []Check) []Check {
 	return slices.DeleteFunc(slices.Clone(checks), func(c Check) bool { return c.Needs&PartGroups != 0 })
 }

@@ -66,10 +66,12 @@ func rebalancing(p kctlmsg.GroupProgress) (all []Diagnosis) {
 	return all
 }
 
-// manyDepartures nearly fill a group's history of rebalances, together with the returns.
+// manyDepartures is the number of departures that, together with the rejoins, nearly fills a
+// group's rebalance history.
 const manyDepartures = 6
 
-// lastSeries leaves out the departures before a time of calm, such as those of an earlier deployment.
+// lastSeries drops the departures that precede a long quiet period, such as those of an earlier
+// deployment.
 func lastSeries(rs []kctlmsg.Rebalance) []kctlmsg.Rebalance {
 	var gaps []int64
 	for i := 1; i < len(rs); i++ {
@@ -109,11 +111,13 @@ func (d departureKind) recurringDiagnoses(rs []kctlmsg.Rebalance, p kctlmsg.Grou
 			strings.TrimPrefix(roundedDuration(period.Seconds()), "1 "),
 			why),
 	}
-	// Departures are only evidence of a stall, unless the group has no offsets that could show one.
+	// Departures normally only explain a stall that the offsets show. They are a warning of their
+	// own only if the group has no committed offsets that could show one.
 	noOffsets := len(p.Topics) == 0 && !p.Hidden || slices.ContainsFunc(p.Topics, func(t kctlmsg.TopicProgress) bool {
 		return t.Uncommitted > 0 && t.Uncommitted == t.Lag && t.Read == 0 && p.Activity.MovedMs < rs[0].StartedMs
 	})
-	// Unlike a deployment, a loop keeps emptying the group. Unlike a job, it returns at once.
+	// Unlike a deployment, a restart loop keeps emptying the group. Unlike a periodic job, it
+	// rejoins immediately.
 	loops := n >= manyDepartures && p.Activity.BackMs > rs[n/2].StartedMs &&
 		p.Activity.PauseMs < behindThreshold.Milliseconds()
 	s.Severity = warningIf(noOffsets && (!d.graceful || loops))

@@ -9,12 +9,12 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// The sentences about consumers that have gone, and about what they have missed.
+// This file diagnoses groups whose consumers have stopped, and the records that they have missed.
 
-// stopped tells of consumers that have gone while records still arrive.
+// stopped reports a group whose consumers have stopped while records still arrive.
 func (t topicProgress) stopped() (s Diagnosis, ok bool) {
 	a := t.activity
-	// Consumers that are no members may be between two commits.
+	// Consumers that commit without joining the group may simply be between two commits.
 	gone := a.Joined || a.UsedByConsumer() && t.now.UnixMilli()-a.LastMs >= lag.StallThresholdMs(a.Habit)
 	arrived := t.ArrivalMs >= a.LastMs && t.now.Sub(t.waitingSince) >= time.Minute
 	if t.members > 0 || !t.stalled && (t.replaced || !gone || !arrived) {
@@ -41,7 +41,7 @@ func (t topicProgress) stopped() (s Diagnosis, ok bool) {
 	return s, true
 }
 
-// dormant is the only sentence about a dormant group. No finding is made of it.
+// dormant returns the only diagnosis of a dormant group. It never becomes a finding.
 func dormant(p kctlmsg.GroupProgress) Diagnosis {
 	var unread int64
 	for _, t := range p.Topics {
@@ -57,8 +57,9 @@ func dormant(p kctlmsg.GroupProgress) Diagnosis {
 	return s
 }
 
-// expiring foretells the expiry of offsets with unread records behind them. That is a warning for a
-// service or a periodic job, unless the job's usual pause ends before.
+// expiring reports committed offsets that will expire while records are still unconsumed. That is a
+// warning for a long-running service or a periodic job, unless the job is expected to run again
+// before the expiry.
 func (t topicProgress) expiring() []Diagnosis {
 	if t.ExpiresAtMs == 0 {
 		return nil
@@ -84,7 +85,7 @@ func (t topicProgress) expiring() []Diagnosis {
 	return []Diagnosis{s}
 }
 
-// missed tells of deleted records that the group has gone past.
+// missed reports deleted records that the group has skipped.
 func (t topicProgress) missed() []Diagnosis {
 	records := max(t.Missed.Records, t.Queue.Deleted)
 	if records == 0 {

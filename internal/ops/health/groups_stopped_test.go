@@ -8,7 +8,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// stoppedFor is a group that ran for an hour, in whose topic records still arrive.
+// stoppedFor returns a group that ran for an hour and stopped d ago, while records still arrive in
+// its topic.
 func stoppedFor(d time.Duration) kctlmsg.GroupProgress {
 	return kctlmsg.GroupProgress{
 		Group: "g", AtMs: ago(0), Topics: []topic{{Topic: "t", Lag: 9, TimeLagMs: d.Milliseconds(), ArrivalMs: ago(0)}},

@@ -17,7 +17,7 @@ var testNow = time.Date(2030, 1, 2, 20, 0, 0, 0, time.UTC)
 
 func ago(d time.Duration) int64 { return testNow.Add(-d).UnixMilli() }
 
-// busy is the habit of consumers that commit every few seconds.
+// busy is the typical commit delay of consumers that commit every few seconds.
 var busy = kctlmsg.TypicalCommitDelay{Rounds: 2}
 
 func progressOf(topics ...topic) kctlmsg.GroupProgress {
@@ -27,19 +27,21 @@ func progressOf(topics ...topic) kctlmsg.GroupProgress {
 	return kctlmsg.GroupProgress{Group: "g", AtMs: ago(0), Members: 1, Topics: topics, Activity: kctlmsg.Activity{Habit: busy}}
 }
 
-// lagging is ten minutes behind, with so many records read and arrived in the last minute.
+// lagging returns a topic in which the group is ten minutes behind, with the given numbers of
+// records consumed and produced in the last minute.
 func lagging(read, arrived int64) topic {
 	return topic{Lag: 3600, TimeLagMs: 600_000, SpanMs: 60_000, Read: read, Arrived: arrived}
 }
 
-// oneLagging is late in partition 4 only.
+// oneLagging is like lagging, but only partition 4 is behind.
 func oneLagging(read, arrived int64) topic {
 	t := lagging(read, arrived)
 	t.Slowest, t.OthersTimeLagMs = kctlmsg.WaitingPartition{Partitions: 1, Partition: 4, Offset: 7}, 3000
 	return t
 }
 
-// recent had nothing to read a minute ago, and is a few seconds behind.
+// recent returns a topic in which the group had no lag a minute ago, and is now a few seconds
+// behind.
 func recent(read, arrived int64) topic {
 	return topic{Lag: arrived - read, TimeLagMs: 4000, SpanMs: 60_000, Read: read, Arrived: arrived}
 }
@@ -57,7 +59,7 @@ func departing(n int, every, last time.Duration, r kctlmsg.Rebalance) kctlmsg.Gr
 	return p
 }
 
-// A group's sentence states only what was observed, and is the same in kctl and the console.
+// A group's diagnosis states only what was observed, and is the same in kctl and the console.
 func TestDiagnoseGroup(t *testing.T) {
 	held := func(txn string, d time.Duration) topic {
 		return with(lagging(0, 0), func(t *topic) {
@@ -74,7 +76,7 @@ func TestDiagnoseGroup(t *testing.T) {
 	byHand := kctlmsg.GroupProgress{AtMs: ago(0), Topics: []topic{lagging(720, 120)}}
 	for _, c := range []struct {
 		p    kctlmsg.GroupProgress
-		want string // "severity: text" of all sentences
+		want string // "severity: text" of all diagnoses
 	}{
 		{progressOf(), "info: The group has members, but no committed offsets in any topic."},
 		{progressOf(topic{}), ": Up to date."},
@@ -115,7 +117,7 @@ func TestDiagnoseGroup(t *testing.T) {
 			progressOf(with(recent(46, 1800), func(t *topic) { t.Throttled = 2 })),
 			"info: The group is throttled by karst.replay.bytes.per.second in 2 partitions, where it reads older records from disk.",
 		},
-		{ // somebody else replays
+		{ // another consumer is replaying
 			kctlmsg.GroupProgress{AtMs: ago(0), Topics: []topic{{Lag: 5, Throttled: 1}}},
 			"info: The group has no members, but still has 5 records left to consume.",
 		},
@@ -149,7 +151,7 @@ func TestDiagnoseGroup(t *testing.T) {
 			progressOf(expiring(lagging(600, 600), kctlmsg.RetentionUsage{Used: 0.1, PerSecond: 0.001}, none)),
 			"info: The group remains 3,600 records behind: it consumes 10 records/s while producers write 10/s.",
 		},
-		{ // it gains
+		{ // it is catching up
 			progressOf(expiring(lagging(720, 120), kctlmsg.RetentionUsage{Used: 0.9, PerSecond: -0.001}, none)),
 			": The group will catch up in 6 minutes: it consumes 12 records/s while producers write 2/s.",
 		},
@@ -274,7 +276,7 @@ func TestOnlyEffectsOfDeadBrokerAreGroupedUnderIt(t *testing.T) {
 	for _, f := range RunChecks(s, Checks()) {
 		got = append(got, f.ID+"<"+f.Cause)
 	}
-	// Broker 3 lives, and is late for a reason of its own.
+	// Broker 3 is alive, and is out of sync for an unrelated reason.
 	want := "broker-down< leaderless<broker 2 under-replicated<broker 2 under-min-isr< under-replicated< single-replica<"
 	if strings.Join(got, " ") != want {
 		t.Errorf("got  %s\nwant %s", got, want)

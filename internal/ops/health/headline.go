@@ -18,9 +18,9 @@ func BrokerList(ids []int32) string {
 	return "brokers " + strings.Join(names[:len(names)-1], ", ") + " and " + names[len(names)-1]
 }
 
-// Headline says in one sentence which brokers are away, impaired or draining, and what that does to
-// the partitions. It is empty if there is nothing to say of either. The parameter offline names a
-// leaderless partition, if the user may know of one.
+// Headline summarizes in one sentence which brokers are down, impaired or draining, and how that
+// affects the partitions. It returns "" if there is nothing to report. offline names a leaderless
+// partition, if the user is authorized to see one.
 func Headline(c Cluster, offline string, now time.Time) string {
 	parts := append(absentBrokerClauses(c, now), impairedClauses(c)...)
 	for _, m := range c.Members() {
@@ -100,8 +100,8 @@ func impairedClauses(c Cluster) (parts []string) {
 	return parts
 }
 
-// downSince says since when a broker is down. The wording is vaguer if the broker that reports the
-// time may have started after the other one died.
+// downSince describes since when a broker has been down. It adds "or earlier" if the broker that
+// reports the time may have started after the other one died.
 func downSince(c Cluster, m Member, now time.Time) (text string) {
 	at := now.Add(-time.Duration(m.FencedMs) * time.Millisecond).UTC()
 	switch {

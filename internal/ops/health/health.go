@@ -1,8 +1,34 @@
-// Package health turns a snapshot of a cluster into findings.
+// Package health evaluates a snapshot of a cluster and reports its problems as findings.
 //
-// Every rule about a cluster's health stands here once. Package ops gathers the snapshot, and
-// `kctl doctor`, `kctl cluster health`, the console and the metrics only show the findings, so they
-// cannot disagree. A finding's id is released: scripts select by it.
+// Every rule about a cluster's health is defined here, once. Package ops gathers the [Snapshot].
+// `kctl doctor`, `kctl cluster health`, the console and the metrics only display the findings, so
+// they cannot disagree. This package sends no requests.
+//
+// # Checks and findings
+//
+// A [Check] is the rule for the findings with one id, and declares the [SnapshotParts] that it
+// needs. A check that must rule out a transient problem asks for a second snapshot; see
+// [Snapshot.RecheckDelay]. [RunChecks] runs the checks, reports missing input as a [DataGap], sorts
+// the findings and groups effects under their root causes. [QuickCheck] does the same with only the
+// brokers' own descriptions, and [UnhealthyFindings] selects the findings that make the cluster
+// unhealthy.
+//
+// Before findings are displayed, [Redact] hides what the user is not authorized to see, and
+// [MergeFindings] merges similar ones. [DiagnoseGroup] explains the lag of a consumer group, both
+// for the findings and for the views of a single group.
+//
+// # Compatibility
+//
+// A finding's id never changes, because scripts select by it. The exported fields of Finding and
+// Snapshot are encoded as JSON without tags, in the stored alert state and in support bundles, so
+// they keep their names.
+//
+// # Commands in fixes
+//
+// People paste the commands in a finding's fix, and scripts run them. So a command contains every
+// value that is known, and has a placeholder in capitals only where the user must choose. A command
+// needs no terminal: if it would ask for confirmation, its last flag is --yes, and the fix states
+// what is lost by running it. The tests in test/e2e/doctorfixes run the commands as they are printed.
 package health
 
 import (
@@ -14,7 +40,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Severity says how urgent a finding is.
+// Severity indicates how urgent a finding is.
 type Severity string
 
 // The severities, the most urgent first.
@@ -30,8 +56,8 @@ type Finding struct {
 	Severity               Severity
 	Subject, Evidence, Fix string
 
-	// Topic is the topic that the texts name, if any. Setting says that the texts show a setting's
-	// value. Redact goes by these, by Group and by Names.
+	// Topic is the topic that the texts name, if any. Setting indicates that the texts show a
+	// setting's value. Redact decides what to hide based on these two fields, Group and Names.
 	Topic   string
 	Setting bool
 	Mirror  string // the mirror that it is about, if any
@@ -41,23 +67,28 @@ type Finding struct {
 	// Cause names the absent or impaired brokers, or the bad links, that have caused this finding,
 	// if any. It may also be the id of the finding that explains this one. See IsNested.
 	Cause string
-	// Kind tells apart the incidents with one id and subject, such as the refusals of two users.
+	// Kind distinguishes incidents with the same id and subject, such as the rejected requests of
+	// two users.
 	Kind string
-	// Accepted says that the operators know of it and want no alarm. It is never set if Critical.
+	// Accepted indicates that the operators know about the finding and have silenced it. It is
+	// never set for a Critical finding.
 	Accepted bool
-	// Weakness says that the cluster works, but is not protected as a security review would ask.
+	// Weakness marks a security finding: the cluster works, but is not protected as a security
+	// review would require.
 	Weakness bool
-	// Loss says that a group has lost records, which a summary must mention even if it is only Info.
+	// Loss indicates that a group has lost records, which a summary must mention even if the
+	// severity is only Info.
 	Loss bool
-	// For is how long the problem is known to have lasted. It is 0 if the check cannot tell.
+	// For is how long the problem is known to have lasted, or 0 if that is unknown.
 	For time.Duration
-	// Pause is about how long a problem that shows only now and then has been seen to stay away.
+	// Pause is approximately the longest observed interval between two occurrences of an
+	// intermittent problem.
 	Pause time.Duration
 
 	unhealthy    bool           // see UnhealthyFindings
-	brokers      []int32        // the finding follows from these, if each has a root finding; may hold networkCauseID
+	brokers      []int32        // the causes, if each has a root finding; may hold pseudo ids such as networkCauseID
 	root         bool           // it reports what is wrong with brokers[0]
-	ownFix       bool           // Fix says more than to start or repair those brokers
+	ownFix       bool           // Fix advises more than starting or repairing those brokers
 	needsSpaceOn []int32        // a full disk on these brokers explains it; see groupUnderFullDisks
 	supersededBy []string       // see withoutSuperseded
 	errorStreaks []mergedStreak // see groupUnderKnownCauses
@@ -69,7 +100,8 @@ type Check struct {
 	ID, Doc string
 	Needs   SnapshotParts
 	run     func(*Snapshot) []Finding
-	// recheckDelay is the time until the second snapshot, if the check needs one. It may be nil.
+	// recheckDelay returns the time to wait before the second snapshot, or 0 if the check needs
+	// none. It may be nil.
 	recheckDelay func(*Snapshot) time.Duration
 }
 
@@ -231,21 +263,23 @@ func Checks() []Check {
 	})
 }
 
-// RunChecks runs checks and returns their findings, the most urgent first. A part that one of them
-// needs and the snapshot lacks is reported as NotCheckedID.
+// RunChecks runs the checks and returns their findings, the most urgent first. If a check needs a
+// part that is missing from the snapshot, a finding with the id NotCheckedID reports that.
 func RunChecks(s *Snapshot, checks []Check) []Finding {
 	found, _ := s.runChecks(checks, s.ungatheredGaps(checks))
 	return found
 }
 
-// QuickCheck returns the findings that a survey alone shows. It can bring only bad news: most checks
-// need more, so an empty result does not mean that all is well.
+// QuickCheck returns the findings that the brokers' own descriptions show, without any optional
+// part of a Snapshot. Most checks need more input, so an empty result does not mean that the
+// cluster is healthy.
 func QuickCheck(c Cluster, now time.Time) []Finding {
 	found, _ := (&Snapshot{Cluster: c, Taken: now}).runChecks(Checks(), nil)
 	return found
 }
 
-// runChecks also returns the ids of the checks whose input a failure has left incomplete.
+// runChecks implements RunChecks. It also returns the ids of the checks whose input a failure has
+// left incomplete.
 func (s *Snapshot) runChecks(checks []Check, more []DataGap) (found []Finding, unchecked map[string]bool) {
 	gaps, unchecked := slices.Concat(s.Gaps, more), map[string]bool{}
 	for _, c := range checks {
@@ -270,12 +304,12 @@ func (s *Snapshot) runChecks(checks []Check, more []DataGap) (found []Finding, u
 	return found, unchecked
 }
 
-// forHiddenTopic rewrites a finding about a topic that the user may not describe, of which the
-// broker has reported only the kind. The check's own texts would show zeros as partition and
-// offsets, and advise commands for a topic without a name.
+// forHiddenTopic rewrites a finding about a topic that the user may not describe. For such a topic,
+// the broker reports only the kind of problem. The check's own texts would show zeros for the
+// partition and the offsets, and advise commands for a topic without a name.
 func (c Check) forHiddenTopic(f Finding) Finding {
 	what, permissions := "describe", "Describe"
-	if c.Needs&PartTransactions != 0 { // a Deny of Read hides them too
+	if c.Needs&PartTransactions != 0 { // a Deny ACL for Read also hides transactions
 		what, permissions = "describe or read", "Describe and Read"
 	}
 	f.Topic, f.Subject = "", theCluster
@@ -284,8 +318,8 @@ func (c Check) forHiddenTopic(f Finding) Finding {
 	return f
 }
 
-// SortFindings puts a missing controller first, then faulty brokers and links with their consequences, and
-// then the most urgent findings. Otherwise it keeps the order.
+// SortFindings puts a missing controller first, then faulty brokers and links with their effects,
+// and then the other findings by severity. The sort is stable.
 func SortFindings(found []Finding) {
 	order := []Severity{Critical, Warning, Info}
 	worst := map[string]int{} // by id
@@ -319,12 +353,13 @@ func MostSevere(found []Finding) (_ Finding, ok bool) {
 	return Finding{}, false
 }
 
-// Inputs returns the parts from which the finding's check makes it.
+// Inputs returns the snapshot parts that the finding's check needs.
 func (f Finding) Inputs() SnapshotParts { return checksByID()[f.ID].Needs }
 
-// UnhealthyFindings returns the findings that make a cluster unhealthy: a broker, a disk or a replica does
-// not do its work. Rolling restarts wait until these are gone, so risks that need an operator's
-// decision are not among them. A slow broker or a bad link is listed only if it causes a reason.
+// UnhealthyFindings returns the findings that make a cluster unhealthy: a broker, a disk or a
+// replica is not working. Rolling restarts wait until these are resolved, so risks that need an
+// operator's decision are not included. A slow broker or a bad link is included only if it causes
+// one of these findings.
 func UnhealthyFindings(c Cluster) []Finding {
 	found := QuickCheck(c, time.Time{})
 	var causes []int32
@@ -340,5 +375,5 @@ func UnhealthyFindings(c Cluster) []Finding {
 
 const theCluster = "the cluster"
 
-// BrokerSubject is how the subject of a finding about a broker begins.
+// BrokerSubject returns "broker N", with which the subject of a finding about a broker begins.
 func BrokerSubject(id int32) string { return fmt.Sprint("broker ", id) }

@@ -12,7 +12,7 @@ import (
 
 const gib = 1 << 30
 
-// healthySnapshot is a snapshot of three healthy brokers with one topic, looked at twice.
+// healthySnapshot returns a snapshot of three healthy brokers with one topic.
 func healthySnapshot() *Snapshot {
 	s := &Snapshot{Gathered: AllParts, Taken: time.Unix(1_900_000_000, 0), Topics: []Topic{{
 		Name: "t", MinISR: 2, CleanupPolicy: "delete",
@@ -63,7 +63,8 @@ func logs(reports ...kctlmsg.DescribeLogsResponse) fault {
 	return func(s *Snapshot) { s.Logs = reports }
 }
 
-// differing is a difference that only the second broker to report it has seen for a while.
+// differing adds a mismatch of a default, which only the second reporting broker has seen for the
+// given time.
 func differing(age time.Duration) fault {
 	report := func(broker int32, age time.Duration) kctlmsg.DescribeLogsResponse {
 		return kctlmsg.DescribeLogsResponse{Broker: broker, Expiry: &kctlmsg.ExpiryStatus{Mismatches: []kctlmsg.DefaultMismatch{{
@@ -87,7 +88,8 @@ var (
 	oldSetting = kctlmsg.DescribeLogsResponse{Settings: []kctlmsg.LegacySetting{{Resource: "topic t", Name: "n", Reason: "why", Fix: "how"}}}
 )
 
-// faultCase causes one finding of its id. text is a part of "severity subject: evidence; fix".
+// faultCase is a fault that causes exactly one finding with its id. text is a substring of
+// "severity subject: evidence; fix".
 type faultCase struct {
 	id, text  string
 	unhealthy bool

@@ -12,8 +12,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Impairments returns the controller's verdict: from the controller itself, or else from a broker
-// that still hears it. known is false if no such broker has answered.
+// Impairments returns the controller's list of impaired brokers and links. It comes from the
+// controller itself, or else from a broker that is still in contact with the controller. known is
+// false if no such broker has responded.
 func (c Cluster) Impairments() (impairments kctlmsg.Impairments, known bool) {
 	best := c.Nodes[c.Controller].Impairments
 	for i := 0; best == nil && i < len(c.Brokers); i++ {
@@ -25,15 +26,16 @@ func (c Cluster) Impairments() (impairments kctlmsg.Impairments, known bool) {
 	return *best, true
 }
 
-// impairment finds a broker that has the finding broker-impaired. Disks that refuse writes have
-// findings of their own.
+// impairment returns a broker's impairment, and whether the finding broker-impaired reports it.
+// Disks that reject writes have findings of their own.
 func (c Cluster) impairment(id int32) (kctlmsg.ImpairedBroker, bool) {
 	impairments, _ := c.Impairments()
 	b, ok := impairments.Broker(id)
 	return b, ok && !impairment.Cause(b.Cause).BlocksWrites()
 }
 
-// isUnreachableOrBehind tells a broker that cannot work from one that is only slow.
+// isUnreachableOrBehind distinguishes a broker that cannot work, because it is unreachable or its
+// metadata is out of date, from one that is only slow.
 func isUnreachableOrBehind(b kctlmsg.ImpairedBroker) bool {
 	return b.Cause == string(impairment.Unreachable) || b.Cause == string(impairment.MetadataBehind)
 }
@@ -46,7 +48,8 @@ const (
 		"ones are dropped"
 )
 
-// impairmentsUnknown reports whether a controller should have given a verdict, and none is known.
+// impairmentsUnknown reports whether there is a controller, but no responding broker has its list
+// of impairments.
 func (s *Snapshot) impairmentsUnknown() bool {
 	_, known := s.Impairments()
 	return !known && s.Controller >= 0 && len(s.Nodes) > 0 // Apache Kafka has no Nodes
@@ -92,7 +95,8 @@ func brokersImpaired(s *Snapshot) (out []Finding) {
 	return append(out, gap.Finding())
 }
 
-// mitigationText says what the metadata shows of the cluster's steps round an impaired broker.
+// mitigationText describes how the cluster has moved work away from an impaired broker, according
+// to the metadata.
 func mitigationText(m Member, namedOnly bool) string {
 	leads := BrokerSubject(m.ID) + " leads no partitions"
 	if m.Leaders > 0 {
@@ -253,7 +257,7 @@ func (c Cluster) linksText(links []kctlmsg.ImpairedLink) string {
 	return strings.Join(texts, ", and ")
 }
 
-// leadersCutOff reports the partitions that look well in the metadata, but do not serve clients.
+// leadersCutOff reports the partitions that look healthy in the metadata, but do not serve clients.
 func leadersCutOff(s *Snapshot) (out []Finding) {
 	for _, m := range s.Members() {
 		if m.Node.LapsedLeaders == 0 || m.State == "fenced" {

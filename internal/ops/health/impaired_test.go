@@ -74,8 +74,8 @@ func outline(found []Finding) string {
 	return strings.Join(words, " ")
 }
 
-// What an impaired broker or a bad link explains stands below it, and no healthy follower is
-// blamed.
+// The effects of an impaired broker or a bad link are listed under it, and are not attributed to a
+// healthy follower.
 func TestEffectsOfImpairmentAreNotAttributedToHealthyBrokers(t *testing.T) {
 	for _, c := range []struct {
 		want  string

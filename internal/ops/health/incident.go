@@ -5,16 +5,18 @@ import (
 	"strings"
 )
 
-// An incident is one trouble from its beginning to its end. Meanwhile its findings may change their
-// id, their severity and their brokers, and one examination may have several of them. The chat and
-// the history follow incidents, so that they tell no end while the trouble goes on.
+// An incident is one problem from its beginning to its end. During that time its findings may
+// change their id, their severity and their brokers, and one run of the checks may produce several
+// of them. The webhook and the event history track incidents, so that they do not report a problem
+// as resolved while it continues.
 
 // incidentFamily lists the ids that one incident can have.
 type incidentFamily struct {
 	ids []string
-	// escalates says that each id is worse than the one before it, also at the same severity.
+	// escalates indicates that each id is worse than the one before it, even at the same severity.
 	escalates bool
-	// ignoresSubject says that the subjects only tell where the trouble shows at the moment.
+	// ignoresSubject indicates that the subject shows only where the problem currently appears, so
+	// it is not part of the incident key.
 	ignoresSubject bool
 }
 
@@ -32,7 +34,8 @@ var incidentFamilies = []incidentFamily{
 	{ids: []string{"under-min-isr", leaderlessID}, escalates: true},
 }
 
-// shiftingSubjectIDs are the other findings whose subjects list brokers, or follow leaders and coordinators.
+// shiftingSubjectIDs lists the other findings whose subject can change during an incident, because
+// it lists brokers, or follows leaders and coordinators.
 var shiftingSubjectIDs = []string{
 	"link-impaired", "certificate-refused", "background-failing", "readers-stuck", "registry-full", "dropped-early",
 }
@@ -44,8 +47,9 @@ func (f Finding) incidentFamily() incidentFamily {
 	return incidentFamily{ids: []string{f.ID}, ignoresSubject: slices.Contains(shiftingSubjectIDs, f.ID)}
 }
 
-// IncidentKey is the same for all findings of one incident. It leaves out Topic, which is only an example
-// unless the subject names it. Brokers store keys, and exchange them with other releases.
+// IncidentKey returns a key that is the same for all findings of one incident. It omits Topic,
+// which is only an example unless the subject names it. Brokers store these keys and exchange them
+// with other releases, so the format must not change.
 func (f Finding) IncidentKey() string {
 	k := f.incidentFamily()
 	parts := []string{k.ids[0], f.baseSubject(), f.Group, f.Mirror}
@@ -58,7 +62,8 @@ func (f Finding) IncidentKey() string {
 	return strings.Join(parts, "\x00")
 }
 
-// Urgency orders the findings of one incident: it is news when it rises. It is above 0.
+// Urgency ranks the findings of one incident. An increase is worth a new notification. The result
+// is always positive.
 func (f Finding) Urgency() int {
 	const perSeverity = 10
 	n := 1 + perSeverity*slices.Index([]Severity{Info, Warning, Critical}, f.Severity) + oneIf(f.Loss)
@@ -68,5 +73,6 @@ func (f Finding) Urgency() int {
 	return n
 }
 
-// NeedsAttention reports whether the finding asks for a person.
+// NeedsAttention reports whether the finding should alert an operator: it is a warning or critical,
+// and is not accepted.
 func (f Finding) NeedsAttention() bool { return f.Severity != Info && !f.Accepted }

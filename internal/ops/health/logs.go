@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// logsOfKind makes a finding of each log with a kind of problem.
+// logsOfKind returns a finding for each log that has the given kind of problem.
 func (s *Snapshot) logsOfKind(kind string, describe func(broker int32, l kctlmsg.LogProblem) Finding) (out []Finding) {
 	for _, a := range s.Logs {
 		for _, l := range a.Logs {
@@ -53,7 +53,7 @@ func logsFailedToOpen(s *Snapshot) []Finding {
 	})
 }
 
-// directoryOf is the log's directory as a word of a shell.
+// directoryOf returns the log's directory, quoted for a shell.
 func directoryOf(l kctlmsg.LogProblem) string {
 	return humanize.ShellQuote(cmp.Or(l.Dir, fmt.Sprintf("LOG_DIR/%s-%d", l.Topic, l.Partition)))
 }
@@ -145,8 +145,8 @@ func leadersBehindArchive(s *Snapshot) []Finding {
 	return out
 }
 
-// trimAdvice says how to get rid of the records that retention would have deleted. DeleteRecords is
-// refused on internal and compacted topics.
+// trimAdvice explains how to delete the records that retention would have deleted. DeleteRecords
+// requests are rejected for internal and compacted topics.
 func trimAdvice(t Topic, l kctlmsg.LogProblem) string {
 	switch {
 	case t.Internal:

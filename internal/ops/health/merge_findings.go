@@ -11,22 +11,25 @@ import (
 )
 
 const (
-	// maxNamedSubjects is how many subjects a fold names. Up to that many equal findings stay apart.
+	// maxNamedSubjects is how many subjects a merged finding names. Similar findings are merged
+	// only if there are more than this.
 	maxNamedSubjects = 3
-	// maxTargetBytes bounds the list of topics in a command, where the command can look them up.
+	// maxTargetBytes bounds the list of topics in a command, if the command can look them up
+	// instead.
 	maxTargetBytes = 1000
 )
 
-// MergedFinding stands for equal findings. If there are several, its subject has their number and a few
-// names, and its fix is for all of them.
+// MergedFinding represents one or more similar findings. If there are several, its subject has
+// their number and a few names, and its fix covers all of them.
 type MergedFinding struct {
 	Finding
 	All []Finding
 }
 
-// MergeFindings joins findings that differ only in names and figures, so that one cause in 500 topics does
-// not bury the rest. It is for people; programs get the findings apart. A fold stands where its
-// first finding stood. Redact findings before they are folded.
+// MergeFindings merges findings that differ only in names and numbers, so that one problem in 500
+// topics does not bury the rest. It is meant for display; programs get the individual findings. A
+// merged finding takes the position of its first member. Findings must be redacted before they are
+// merged.
 func MergeFindings(found []Finding) (out []MergedFinding) {
 	mergeKeys, equal := make([]string, len(found)), map[string][]Finding{}
 	for i, f := range found {
@@ -36,7 +39,7 @@ func MergeFindings(found []Finding) (out []MergedFinding) {
 	done := map[string]bool{}
 	for i, f := range found {
 		switch all := equal[mergeKeys[i]]; {
-		case len(all) <= maxNamedSubjects || f.root: // a root has its own consequences below it
+		case len(all) <= maxNamedSubjects || f.root: // each root finding has its own effects below it
 			out = append(out, MergedFinding{f, found[i : i+1 : i+1]})
 		case !done[mergeKeys[i]]:
 			out, done[mergeKeys[i]] = append(out, MergedFinding{mergeSimilar(all), all}), true
@@ -45,7 +48,7 @@ func MergeFindings(found []Finding) (out []MergedFinding) {
 	return out
 }
 
-// mergeKey is what equal findings have in common.
+// mergeKey returns a string that is equal for findings that may be merged.
 func (f Finding) mergeKey() string {
 	words := []string{f.ID, f.Label(), f.Cause, f.Mirror}
 	if target, fix := f.sharedFix(); target != "" {
@@ -122,7 +125,8 @@ func mergedFix(all []Finding) string {
 		targets = append(targets, f.FixTarget())
 	}
 	list := strings.Join(targets, " ")
-	// One command mends all targets of these checks, so their id selects no topic too many.
+	// The same command fixes all targets of these checks, so selecting the targets by id includes
+	// no topic that should be left alone.
 	uniform := []string{lowMinISRID, "unclean-elections", "single-replica", "two-replicas", "too-few-brokers"}
 	if len(list) > maxTargetBytes && slices.Contains(uniform, first.ID) {
 		list = targetsOf(first.ID)
@@ -137,16 +141,17 @@ func targetsOf(id string) string {
 	return "-- $(kctl doctor --only " + humanize.ShellQuote(id) + " -o 'go={{.target}}' 2>/dev/null)"
 }
 
-// targetMark stands in a shared fix for the list of topics.
+// targetMark is the placeholder for the list of topics in a shared fix.
 const targetMark = "\x00"
 
-// sharedCommand matches the commands, as humanize.Command writes them, that have a form for many topics.
-// Those that give up records are left out on purpose: a person decides that for each topic.
+// sharedCommand matches the commands, as humanize.Command writes them, that have a variant for many
+// topics. Commands that discard records are deliberately excluded, because a person must decide
+// that for each topic.
 var sharedCommand = lazyregexp.New(`kctl\s(?:config set topic (?:-- )?([\w.-]+) ([\w.]+=[\w-]+)` +
 	`|partition reassign (?:([\w.:,-]+) (-r \d+ --yes)|(-r \d+ --yes) -- ([\w.:,-]+)))`)
 
-// sharedFix splits a fix into the topic or partitions that it changes, and a text that serves for
-// many. The target is empty if the fix has any other command.
+// sharedFix splits a fix into the topic or partitions that it changes, and a template that works
+// for many targets. The target is empty if the fix contains any other command.
 func (f Finding) sharedFix() (target, fix string) {
 	var targets []string
 	fix = sharedCommand().ReplaceAllStringFunc(f.Fix, func(command string) string {
@@ -163,8 +168,8 @@ func (f Finding) sharedFix() (target, fix string) {
 	return targets[0], fix
 }
 
-// FixTarget is the topic, or TOPIC:P,P, that the fix changes with a command which takes many of them.
-// It is empty for other fixes.
+// FixTarget returns the topic, or TOPIC:P,P, that the fix changes, if the fix's command accepts
+// many targets. It returns "" for other fixes.
 func (f Finding) FixTarget() string {
 	target, _ := f.sharedFix()
 	return target

@@ -12,9 +12,9 @@ import (
 // maxDeleteCommands is the most commands that one finding about a mirror's ACLs prints.
 const maxDeleteCommands = 10
 
-// broadACLsCheck finds the ACLs that let a mirror's source decide about other things here than the
-// mirror's topics and groups. The mirror does not remove them itself, because clients may depend
-// on them.
+// broadACLsCheck finds mirrored ACLs that let a mirror's source cluster control access to resources
+// other than the mirror's topics and groups. The mirror does not remove them itself, because
+// clients may depend on them.
 func broadACLsCheck() Check {
 	return Check{
 		ID: "mirror-wide-acls", Doc: "mirrored ACLs that are not limited to the mirror's topics and groups",

@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// These checks are about what a mirror's settings select, and about settings that a new mirror
-// would be refused.
+// These checks concern what a mirror's filters select, and settings that would be rejected for a
+// new mirror.
 
 func mirrorTopicsSkipped(_ *Snapshot, m kctlmsg.Mirror) (out []Finding) {
 	for _, n := range m.NotMirrored() {

@@ -169,8 +169,8 @@ func mirrorSourceDown(_ *Snapshot, m kctlmsg.Mirror) []Finding {
 	}}
 }
 
-// mirrorStalled reports copying that makes no progress. It ignores a source that is down, which has
-// its own check, and a change of leader, which ends by itself.
+// mirrorStalled reports mirroring that makes no progress. It ignores a source that is down, which
+// has its own check, and a leader change, which is transient.
 func mirrorStalled(s *Snapshot, m kctlmsg.Mirror) (out []Finding) {
 	if m.SourceError != "" {
 		return nil
@@ -229,10 +229,10 @@ func mirrorBehind(_ *Snapshot, m kctlmsg.Mirror) []Finding {
 	}}
 }
 
-// mirrorPaused has a finding of its own for each topic that a resume would leave paused, or in
-// which it would delete records.
+// mirrorPaused reports a paused mirror. It returns a separate finding for each topic that resuming
+// would leave paused, or in which resuming would delete records.
 func mirrorPaused(_ *Snapshot, m kctlmsg.Mirror) (out []Finding) {
-	plain, trimmed := 0, "" // whether retention has made a trim is unknown during a pause
+	plain, trimmed := 0, "" // while paused, it is unknown whether retention caused a trim
 	for _, t := range m.Topics {
 		p, deletes := pendingSetting(t)
 		f := Finding{Severity: Warning, Topic: t.Name}
@@ -391,11 +391,6 @@ func findingFromNotes(m kctlmsg.Mirror, notes []kctlmsg.MirrorNote, severity Sev
 }
 
 func millisText(ms int64) string { return humanize.Duration(time.Duration(ms) * time.Millisecond) }
-
-// People paste the commands in a finding's fix, and scripts run them. So a command contains every
-// value that is known, and has a placeholder in capitals only where the user must choose. A command
-// needs no terminal: if it would ask for confirmation, its last flag is --yes, and the fix says
-// what is lost by running it. The tests in test/e2e/doctorfixes run the commands as they are printed.
 
 // onlyTopic returns the pattern for a mirror command's --topics that matches exactly one topic.
 func onlyTopic(name string) string { return humanize.ShellQuote(regexp.QuoteMeta(name)) }

@@ -9,11 +9,11 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// NotifyDiffersID is the id of the finding that only some brokers have an address for notifications.
+// NotifyDiffersID is the id of the finding that a notification URL is set on only some brokers.
 const NotifyDiffersID = "notify-differs"
 
-// brokersByAddress splits the brokers by whether they have one of the addresses. Those that do not
-// say so are in neither list.
+// brokersByAddress splits the brokers by whether the given URL setting is set on them. Brokers that
+// do not report this are in neither list.
 func (s *Snapshot) brokersByAddress(setting string) (with, without []int32) {
 	for _, m := range s.Members() {
 		switch n := m.Node.Notify; {
@@ -42,8 +42,8 @@ func notifyDiffers(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// noNotifications is only Info, because Prometheus may do the same job. It warns if there is
-// nothing to scrape either.
+// noNotifications reports a missing webhook or heartbeat URL. That is only Info, because Prometheus
+// may provide the alerts. It is a warning if no broker serves metrics either.
 func noNotifications(s *Snapshot) (out []Finding) {
 	mayAlert := func(m Member) bool { n := m.Node.Notify; return n == nil || n.Webhook || !n.NoMetrics }
 	if members := s.Members(); len(members) > 0 && !slices.ContainsFunc(members, mayAlert) {
@@ -68,8 +68,9 @@ func noNotifications(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// LostQuorumFinding is the finding no-controller as a broker makes it by itself, without an examination.
-// handshake is the TLS error of its connections to another broker, if any.
+// LostQuorumFinding returns the finding no-controller as a broker creates it from its own state,
+// without running the checks. handshake is the TLS error of its connections to another broker, if
+// any.
 func LostQuorumFinding(broker int32, reached []int32, lasted time.Duration, handshake string) Finding {
 	others := "this broker cannot reach any other broker, so it may be isolated from an otherwise healthy cluster"
 	if len(reached) > 0 {

@@ -35,8 +35,9 @@ func (s *Snapshot) topicsWhere(bad func(Topic, Partition) bool,
 	return out, n
 }
 
-// unlistedPartitionsFinding is the finding about n partitions that the brokers count and Topics
-// does not have: they were not gathered, or the user may not describe them.
+// unlistedPartitionsFinding returns the finding about n partitions that the brokers count but that
+// are not in s.Topics, either because the topics were not gathered or because the user may not
+// describe them.
 func (s *Snapshot) unlistedPartitionsFinding(n int, severity Severity, one, many, fix string) []Finding {
 	if n <= 0 {
 		return nil
@@ -82,7 +83,7 @@ func partitionList(ids []int32) string {
 }
 
 // PickExample returns the item that a message should mention, out of one or more. It prefers an
-// application's topic, which means more to the reader than an internal one.
+// application's topic, which means more to the user than an internal one.
 func PickExample[T any](items []T, topic func(T) string) T {
 	return items[max(0, slices.IndexFunc(items, func(item T) bool { return !metadata.IsInternal(topic(item)) }))]
 }
@@ -123,13 +124,14 @@ func leaderless(s *Snapshot) []Finding {
 	return append(out, s.unlistedPartitionsFinding(others, Critical, "has no leader", "have no leader", fix)...)
 }
 
-// adviceIfBrokersLost says how the leaderless partitions of a topic can get leaders if their
+// adviceIfBrokersLost explains how the leaderless partitions of a topic can get leaders if their
 // brokers never return. An election needs a live replica in each partition.
 func (s *Snapshot) adviceIfBrokersLost(t Topic, removal decommissionFacts) string {
 	var down []int32
 	for _, p := range t.Partitions {
 		if p.Leader < 0 && !slices.ContainsFunc(p.Replicas, s.alive) {
-			// A removed broker is unknown once another's decommission has replaced its replicas.
+			// Skip removed brokers: once decommissioning another broker has replaced their
+			// replicas, the cluster no longer knows them.
 			holders := slices.DeleteFunc(slices.Clone(p.Replicas), s.isRemoved)
 			if len(holders) == 0 {
 				holders = p.Replicas[:min(1, len(p.Replicas))]
@@ -161,13 +163,14 @@ func (s *Snapshot) isRemoved(id int32) bool {
 	return len(s.Nodes) > 0 && !slices.ContainsFunc(s.Brokers, func(b kctlmsg.Broker) bool { return b.ID == id })
 }
 
-// decommissionFacts has what the advice to remove a broker depends on. Finding that out visits every
-// partition, so a check does it once, and not for each of its findings.
+// decommissionFacts holds what the advice to remove a broker depends on. Computing it visits every
+// partition, so a check does that once, and not for each of its findings.
 type decommissionFacts struct {
 	hasLeaderless map[int32]bool // one of the broker's replicas has no leader to be copied from
 	noSpareBroker map[int32]bool // one of the broker's replicas has no other broker to move to
 	incomplete    bool           // the snapshot does not list all partitions
-	// electable has the brokers with leaderless partitions, and whether one of those has a live replica.
+	// electable has an entry for each broker with leaderless partitions. The value is whether one
+	// of those partitions has a live replica.
 	electable map[int32]bool
 }
 
@@ -206,8 +209,8 @@ func (r decommissionFacts) decommissionCommand(id int32) string {
 	return fmt.Sprintf("`kctl cluster decommission %d`", id)
 }
 
-// addBrokerFirst returns the step that must come before a decommissionCommand so that no partition
-// ends with fewer replicas. It is empty if the live brokers are known to be enough.
+// addBrokerFirst returns the step that must precede a decommissionCommand so that no partition ends
+// up with fewer replicas. It returns "" if the live brokers are known to be enough.
 func (r decommissionFacts) addBrokerFirst(ids ...int32) string {
 	if slices.ContainsFunc(ids, func(id int32) bool { return r.noSpareBroker[id] }) {
 		return "add a broker to keep the replication factor; then "
@@ -268,7 +271,8 @@ type topicPartition struct {
 	partition int32
 }
 
-// outOfSync lists the replicas outside the ISR that no reassignment is adding, by who is to blame.
+// outOfSync lists the replicas outside the ISR that no reassignment is adding, grouped by the
+// result of outOfSyncCause.
 func (s *Snapshot) outOfSync() map[int32][]topicPartition {
 	out := map[int32][]topicPartition{}
 	for _, t := range s.Topics {
@@ -354,8 +358,9 @@ func partitionSelector(t Topic, ids []int32) string {
 	return t.Name + ":" + humanize.IDs(ids)
 }
 
-// adviceToTolerateFailure says how each of the given partitions, which have at least two replicas, can come
-// to survive the loss of one. It offers min.insync.replicas=1 only as the last way.
+// adviceToTolerateFailure explains how to make the given partitions, which have at least two
+// replicas, accept writes after the loss of one. It offers min.insync.replicas=1 only as a last
+// resort.
 func (s *Snapshot) adviceToTolerateFailure(t Topic, ids []int32) string {
 	least := t.MinISR
 	for _, p := range t.Partitions {
@@ -417,8 +422,8 @@ func twoReplicas(s *Snapshot) []Finding {
 
 const mayNotDescribe = "you are not authorized to describe their topics"
 
-// hiddenPartitions reports the partitions that the brokers count and do not list. The checks of
-// topics pass over them.
+// hiddenPartitions reports the partitions that the brokers count but do not list. The checks of
+// topics skip those partitions.
 func (s *Snapshot) hiddenPartitions() []Finding {
 	hidden := s.unlistedPartitions()
 	if hidden <= 0 || len(s.Live) == 0 { // without Live, the topics were not gathered
@@ -429,12 +434,14 @@ func (s *Snapshot) hiddenPartitions() []Finding {
 	return []Finding{DataGap{What: humanize.Count(hidden, "partition"), Why: why, Excused: true}.Finding()}
 }
 
-// HiddenPartitionsFinding is the finding that n partitions were not checked for lack of permissions.
+// HiddenPartitionsFinding returns the finding that n partitions were not checked because of missing
+// permissions.
 func HiddenPartitionsFinding(n int) Finding {
 	return DataGap{What: humanize.Count(n, "partition"), Why: mayNotDescribe, Excused: true}.Finding()
 }
 
-// unlistedPartitions counts the partitions that the brokers count and Topics lacks.
+// unlistedPartitions returns the number of partitions that the brokers count but that are missing
+// from s.Topics.
 func (s *Snapshot) unlistedPartitions() int {
 	n := s.Partitions.Total
 	for _, t := range s.Topics {
@@ -488,8 +495,9 @@ func uncleanElections(s *Snapshot) []Finding {
 
 const lowMinISRID = "low-min-isr"
 
-// minISR returns the ISR size that a partition of the topic needs for writes with acks=all. A
-// default above 1 is Karst's, which depends on the partition.
+// minISR returns the ISR size that a partition of the topic needs for writes with acks=all. If the
+// topic reports a default above 1, that is Karst's default, which depends on the partition's
+// replica count.
 func (t Topic) minISR(p Partition) int {
 	configured := t.MinISR
 	if t.MinISRIsDefault && configured > 1 {
@@ -500,8 +508,9 @@ func (t Topic) minISR(p Partition) int {
 	return metadata.MinISR(configured, len(p.Replicas), len(p.Adding), len(p.Removing))
 }
 
-// lowMinISR waits until every partition of a topic has three replicas. Before that, its fix would
-// stop the writes to some partition when one broker is lost.
+// lowMinISR reports topics with min.insync.replicas=1, but only once every partition of the topic
+// has three replicas. Before that, its fix would block writes to some partition when one broker
+// fails.
 func lowMinISR(s *Snapshot) (out []Finding) {
 	few := func(p Partition) bool { return len(p.Replicas)-max(len(p.Adding), len(p.Removing)) < minRedundancy }
 	for _, t := range s.Topics {

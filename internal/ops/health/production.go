@@ -4,12 +4,13 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// minRedundancy is how many brokers, replicas and racks it takes to lose one and still have two.
+// minRedundancy is how many brokers, replicas or racks are needed to lose one and still have two.
 const minRedundancy = 3
 
-// ProductionChecks lists what the checklist in docs/production.md asks beyond Checks. They are not
-// part of Checks, because a cluster that fails them works, and may be meant that way. So they run
-// only on request, and no script that relies on doctor's exit status begins to fail.
+// ProductionChecks lists the checks that the checklist in docs/production.md requires in addition
+// to Checks. They are not part of Checks, because a cluster that fails them still works, and may be
+// configured that way on purpose. So they run only on request, and do not affect scripts that rely
+// on the exit status of `kctl doctor`.
 func ProductionChecks() []Check {
 	return []Check{
 		{"small-cluster", "fewer than three brokers", 0, smallCluster, nil},
@@ -76,7 +77,8 @@ func noMemoryLimit(s *Snapshot) []Finding {
 	}}
 }
 
-// noBackups finds nothing if the brokers have not reported on their object store. That is a DataGap.
+// noBackups reports a cluster without automatic backups. It finds nothing if the brokers have not
+// reported on their object store, which is a DataGap.
 func noBackups(s *Snapshot) []Finding {
 	f := Finding{Severity: Warning, Subject: "backups"}
 	switch b := s.Archive.Backups(); {

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// ready is a sound cluster that passes the checklist for production.
+// ready returns a healthy cluster that passes the production checklist.
 func ready() *Snapshot {
 	s := healthySnapshot()
 	inRacks("a", "b", "c")(s)
@@ -59,7 +59,7 @@ func TestProductionChecks(t *testing.T) {
 			[]string{"no-notifications will not trigger any alert"},
 		},
 		"no object store":   {func(s *Snapshot) { s.Archive = ArchiveReports{{}} }, []string{"no-backups no object store"}},
-		"no report from it": {func(s *Snapshot) { s.Archive = nil }, nil}, // the gatherer reports that
+		"no report from it": {func(s *Snapshot) { s.Archive = nil }, nil}, // reported when the snapshot is gathered
 		"backups are off": {
 			func(s *Snapshot) { s.Archive[0].BackupDefault = false }, []string{"no-backups karst.backup=true"},
 		},

@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// voterCandidates lists the voters, and then the other brokers that are accepted.
+// voterCandidates lists the current voters, starting with the controller, and then the other
+// brokers for which accept returns true.
 func (c Cluster) voterCandidates(accept func(Member) bool) []controller.VoterCandidate {
 	var voting, others []controller.VoterCandidate
 	voters := c.Voters()
@@ -30,7 +31,7 @@ func (c Cluster) voterCandidates(accept func(Member) bool) []controller.VoterCan
 	return append(voting, others...)
 }
 
-// wantedVoters is the controller's choice among the voters and the brokers that are accepted.
+// wantedVoters returns the voters that the controller would choose from voterCandidates(accept).
 func (c Cluster) wantedVoters(accept func(Member) bool) []controller.VoterCandidate {
 	return controller.WantedVoters(c.voterCandidates(accept), len(c.Brokers))
 }
@@ -38,12 +39,13 @@ func (c Cluster) wantedVoters(accept func(Member) bool) []controller.VoterCandid
 func anyBroker(Member) bool { return true }
 func noBroker(Member) bool  { return false }
 
-// isEligible reports whether a broker can be given a vote or a replica now.
+// isEligible reports whether a broker can currently become a voter or accept a new replica.
 func (m Member) isEligible() bool {
 	return m.State == "alive" && (m.Impaired == nil || m.Impaired.Cause == "")
 }
 
-// votersAreSpreading reports whether the controller is about to choose voters that outlive a rack.
+// votersAreSpreading reports whether the current voters cannot tolerate a rack failure, and the
+// controller is about to choose voters that can.
 func (c Cluster) votersAreSpreading() bool {
 	return !controller.ToleratesRackLoss(c.voterCandidates(noBroker)) &&
 		controller.ToleratesRackLoss(c.wantedVoters(Member.isEligible))
@@ -51,7 +53,8 @@ func (c Cluster) votersAreSpreading() bool {
 
 const awaitVotersAdvice = "wait for the controller to update the voters; `kctl cluster raft list` shows the progress"
 
-// votersMissing makes a cluster unhealthy only for what the controller mends within seconds.
+// votersMissing reports a metadata quorum that is still being formed. It makes the cluster
+// unhealthy, so it covers only what the controller fixes within seconds.
 func votersMissing(s *Snapshot) []Finding {
 	have, want := len(s.Voters()), metadata.VoterCount(s.CountInState("alive"))
 	if wanted := s.wantedVoters(Member.isEligible); controller.ToleratesRackLoss(wanted) {
@@ -72,8 +75,9 @@ func votersMissing(s *Snapshot) []Finding {
 	return []Finding{f}
 }
 
-// rackHoldsQuorum leaves brokers without a rack to the check rackMissing, and fewer than three
-// voters to smallCluster and votersMissing.
+// rackHoldsQuorum reports a rack that contains at least half of the voters. It leaves brokers
+// without a rack to the check rackMissing, and fewer than three voters to smallCluster and
+// votersMissing.
 func rackHoldsQuorum(s *Snapshot) (out []Finding) {
 	voters, inRack := len(s.Voters()), map[string]int{}
 	for _, candidate := range s.voterCandidates(noBroker) {
@@ -114,8 +118,8 @@ func (c Cluster) adviceForIneligible(work string) string {
 	return "resolve the findings about " + BrokerList(ids) + ", which cannot currently " + work
 }
 
-// rackSpread is how the replicas of a partition lie in the racks. A replica that is still being
-// added does not count, and a broker without a rack shares none.
+// rackSpread describes how the replicas of a partition are distributed across racks. A replica that
+// is still being added does not count, and a broker without a rack shares a rack with no other.
 type rackSpread struct {
 	replicas int
 	inRack   map[string]int
@@ -149,9 +153,9 @@ func (r *rackSpread) canImprove(brokersIn map[string]int) bool {
 	return false
 }
 
-// rackShared reports replicas that could be spread better. Where they cannot, it reports a
-// min.insync.replicas that needs the fullest of three or more racks. The check rackHoldsQuorum
-// reports a cluster with fewer racks.
+// rackShared reports replicas that could be spread across more racks. Where they cannot, it reports
+// a partition in three or more racks that would fall below min.insync.replicas if its fullest rack
+// failed. The check rackHoldsQuorum reports a cluster with fewer racks.
 func rackShared(s *Snapshot) []Finding {
 	racks, brokersIn, members := map[int32]string{}, map[string]int{}, s.Members()
 	for _, m := range members {
@@ -162,7 +166,7 @@ func rackShared(s *Snapshot) []Finding {
 	if slices.ContainsFunc(members, func(m Member) bool { return !m.isEligible() }) {
 		fix = s.adviceForIneligible("accept new replicas") + "; then " + fix
 	}
-	left := map[string]int{} // by topic: the fewest replicas that outlive a rack, if they are too few
+	left := map[string]int{} // by topic: the fewest replicas left after a rack failure, if too few
 	r := rackSpread{inRack: map[string]int{}}
 	uneven := func(t Topic, p Partition) bool {
 		r.measure(p, racks)

@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// zones makes a broker for each letter, which is its rack, or x for none. Capitals vote.
+// zones creates one broker per character, which is the broker's rack, or x for none. Upper case
+// marks a voter.
 func zones(racks string) fault {
 	return func(s *Snapshot) {
 		node := s.Nodes[1]
@@ -26,7 +27,8 @@ func zones(racks string) fault {
 
 func minISR(n int) fault { return func(s *Snapshot) { s.Topics[0].MinISR = n } }
 
-// Plain `doctor` names what makes a grown cluster less safe than a new one, with advice that ends.
+// The default checks of `kctl doctor` report what makes an expanded cluster less safe than a new
+// one, and following their advice resolves the finding.
 func TestReplicationAndRackRisksAfterAddingBrokers(t *testing.T) {
 	on := func(ids ...int32) fault { return placed(1, ids, ids) }
 	adding := func(id int32) fault { return func(s *Snapshot) { s.Topics[0].Partitions[0].Adding = []int32{id} } }

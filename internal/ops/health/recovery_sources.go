@@ -9,14 +9,16 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// recoverySource is a place apart from the replicas that has, or may have, damaged or lost records.
+// recoverySource is a place other than the replicas that has, or may have, a copy of corrupt or
+// lost records.
 type recoverySource struct {
-	description string // a clause that names it
+	description string // a clause that describes the source
 	fix         string // how to get the records from there after the repair
 }
 
-// recoverySources lists the copies of a partition's offsets from one offset up to another. The end is
-// unknown unless it is above from.
+// recoverySources lists the places that may have a partition's records from offset from up to
+// offset to: a mirror's source, the object store and standby clusters. If to is not greater than
+// from, the end of the range is unknown.
 func (s *Snapshot) recoverySources(topic string, c kctlmsg.OtherCopies, from, to int64) (all []recoverySource) {
 	source := "the source cluster of mirror " + c.Mirror
 	switch {
@@ -68,7 +70,7 @@ func archiveRecoverySource(topic string, c kctlmsg.OtherCopies) recoverySource {
 	return recoverySource{"the backup" + offsets, fix}
 }
 
-// recoverySourcesText returns the words that go before the advice to repair a log.
+// recoverySourcesText returns the text that precedes the advice to repair a log.
 func recoverySourcesText(copies []recoverySource) string {
 	var has []string
 	for _, c := range copies {

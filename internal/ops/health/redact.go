@@ -12,13 +12,15 @@ import (
 // Resource is something that a finding's texts name, and that ACLs can hide.
 type Resource struct {
 	Type acl.ResourceType `json:"type"`
-	// Name is empty if it is not known. Then only a reader who may describe everything sees the texts.
+	// Name is empty if it is not known. Then only a user who may describe everything sees the
+	// texts.
 	Name string `json:"name"`
-	// Settings says that the texts may quote its settings.
+	// Settings indicates that the texts may quote the resource's settings.
 	Settings bool `json:"settings,omitempty"`
 }
 
-// AuthorizeFunc decides what one user may do. An empty name asks about all resources of the type.
+// AuthorizeFunc decides whether the user who views a finding may perform an operation on a
+// resource. An empty name refers to all resources of the type.
 type AuthorizeFunc func(acl.Operation, acl.ResourceType, string) acl.Decision
 
 func (decide AuthorizeFunc) cannotDescribe(r Resource) bool {
@@ -48,10 +50,11 @@ var checksByID = sync.OnceValue(func() map[string]Check {
 
 const askAuthorizedUser = "ask a user with the required permissions to run `kctl doctor`"
 
-// Redact returns what `kctl doctor` would show a reader of a finding that was made with more
-// permissions, and false if that is nothing. Harm stays visible without its names, so that no
-// cluster looks healthy only because its reader may see little. Redact needs only the exported
-// fields, so it also serves findings that were stored.
+// Redact takes a finding that was created with more permissions than the viewer has, and returns
+// what `kctl doctor` would show to the viewer, or false if it would show nothing. A problem that
+// harms the cluster stays visible without its names, so that a cluster does not look healthy only
+// because the viewer has few permissions. Redact needs only the exported fields, so it also works
+// on stored findings.
 func Redact(f Finding, viewer AuthorizeFunc) (_ Finding, shown bool) {
 	if viewer.cannotDescribe(clusterResource(RequiredAccess(f.ID) == AccessDescribeConfigs && f.ID != "security-unknown")) {
 		return Finding{}, false
@@ -95,17 +98,19 @@ func Redact(f Finding, viewer AuthorizeFunc) (_ Finding, shown bool) {
 	return hidden, true
 }
 
-// summary says what the check finds. A stored finding may be of a check that this release lacks.
+// summary describes what the check finds. A stored finding may come from a check that this release
+// does not have.
 func (c Check) summary() string { return cmp.Or(c.Doc, "an unspecified problem") }
 
-// skipsHidden reports whether brokers leave the topics and groups that a user may not describe
-// out of the check's input. For the other checks they count them, or list them without names.
+// skipsHidden reports whether brokers omit from the check's input the topics and groups that a user
+// may not describe. For the other checks, they count those resources or list them without names.
 func (c Check) skipsHidden() bool {
 	counted := []string{leaderlessID, "under-min-isr", "under-replicated"}
 	return c.Needs&PartGroups != 0 || c.Needs == PartTopics && !slices.Contains(counted, c.ID) || c.ID == "retention-raised"
 }
 
-// addNamesOfGroups fills in the further topics and transactional ids that findings about groups name.
+// addNamesOfGroups adds to Names the other topics and transactional ids that the texts of findings
+// about groups mention.
 func (s *Snapshot) addNamesOfGroups(found []Finding) {
 	index := make(map[string]int, len(s.Groups))
 	for i, p := range s.Groups {

@@ -9,24 +9,24 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// Result is the outcome of one examination with all Checks. Several readers share it, so none may
-// change its findings. The zero value means that there has been no examination.
+// Result is the outcome of one run of all Checks. Several callers share it, so none may modify its
+// findings. The zero value means that the checks have not run.
 type Result struct {
 	Findings   []Finding
 	Began      time.Time
-	Err        error // why the cluster could not be examined; there are no findings then
+	Err        error // why the checks could not run; there are no findings then
 	Controller int32 // as the brokers reported it; -1 if they know none
-	Partitions int   // how many were examined
+	Partitions int   // how many were checked
 
-	unchecked        map[string]bool // ids of the checks that lacked some of their input
+	unchecked        map[string]bool // ids of the checks whose input was incomplete
 	pendingErrors    map[string]bool // see pendingErrorKeys
 	unresponsive     []int32         // registered brokers whose reports are missing
-	mayStillServe    bool            // one of those may still serve clients
+	mayStillServe    bool            // one of those is not fenced, and may still serve clients
 	unmeasuredGroups []string        // groups that were not measured completely
-	leaderless       map[string]bool // for each topic, whether it has a partition that no leader reports on
+	leaderless       map[string]bool // for each topic, whether it has a leaderless partition
 }
 
-// ResultOf examines a snapshot with all Checks.
+// ResultOf runs all Checks on a snapshot.
 func ResultOf(s *Snapshot) Result {
 	r := Result{Began: s.Taken, Controller: s.Controller, Partitions: s.Partitions.Total, leaderless: map[string]bool{}}
 	r.Findings, r.unchecked = s.runChecks(Checks(), s.ungatheredGaps(Checks()))
@@ -36,7 +36,7 @@ func ResultOf(s *Snapshot) Result {
 			r.unresponsive, r.mayStillServe = append(r.unresponsive, m.ID), r.mayStillServe || m.Broker.State != "fenced"
 		}
 	}
-	if s.CountInState("alive") < len(s.Brokers) { // these checks are silent while no broker could take a replica
+	if s.CountInState("alive") < len(s.Brokers) { // these checks find nothing while no broker could accept a replica
 		for _, id := range []string{"single-replica", "two-replicas", "rack-shared", "unbalanced"} {
 			r.unchecked[id] = true
 		}
@@ -55,17 +55,17 @@ func ResultOf(s *Snapshot) Result {
 	return r
 }
 
-// Succeeded reports whether an examination was made, and has succeeded.
+// Succeeded reports whether the checks have run without an error.
 func (r Result) Succeeded() bool { return r.Err == nil && !r.Began.IsZero() }
 
-// WasChecked reports whether the examination had all that it takes to make an earlier finding again.
-// Only then does the finding's absence mean that it has ended: a full disk is not cured by the
-// death of its broker. But one dead broker does not keep the findings about the others open.
+// WasChecked reports whether this run had all the input needed to produce an earlier finding again.
+// Only then does the finding's absence mean that it is resolved: a full disk is not fixed by the
+// death of its broker. But one dead broker does not keep the findings about other brokers open.
 func (r Result) WasChecked(f Finding) bool {
 	switch {
 	case !r.Succeeded():
 		return false
-	case f.ID == noControllerID || f.ID == brokerDownID || f.ID == NotCheckedID: // the survey alone shows these
+	case f.ID == noControllerID || f.ID == brokerDownID || f.ID == NotCheckedID: // these need only the brokers' own descriptions
 		return true
 	case r.Controller < 0 || r.pendingErrors[f.IncidentKey()] || r.leaderless[f.Topic],
 		slices.ContainsFunc(f.incidentFamily().ids, func(id string) bool { return r.unchecked[id] }),
@@ -78,15 +78,16 @@ func (r Result) WasChecked(f Finding) bool {
 	return !r.mayStillServe
 }
 
-// TopicWasChecked reports whether a topic existed at the examination, and its settings, logs and
+// TopicWasChecked reports whether a topic existed during this run, and its settings, logs and
 // transactions were checked.
 func (r Result) TopicWasChecked(name string) bool {
 	_, existed := r.leaderless[name]
 	return existed && r.WasChecked(Finding{ID: "log-damaged", Topic: name}) && !r.unchecked["hanging-transaction"]
 }
 
-// WithQuickCheck returns the findings together with what is new in those of a later QuickCheck. That look
-// often has only a count where the examination has names, so the two are compared by id and broker.
+// WithQuickCheck returns the result's findings, plus the new ones among those of a later
+// QuickCheck. A QuickCheck often has only a count where the full run has names, so findings are
+// compared by id and broker.
 func (r Result) WithQuickCheck(quick []Finding) []Finding {
 	found := slices.Clone(r.Findings)
 	for _, q := range quick {
@@ -107,9 +108,9 @@ func (r Result) WithQuickCheck(quick []Finding) []Finding {
 	return found
 }
 
-// WithoutRecovered returns the findings, except those that a later survey disproves: a broker that was
-// down or draining is back in service. What that broker caused is left out too, because QuickCheck
-// reports what remains of it.
+// WithoutRecovered returns the findings, except for those about a broker that was down or draining
+// and that a later description of the cluster shows back in service. The effects of that broker's
+// absence are omitted too, because QuickCheck reports those that remain.
 func (r Result) WithoutRecovered(later Cluster) []Finding {
 	var back []int32
 	for _, f := range r.Findings {
@@ -130,7 +131,8 @@ var (
 	countInSubject  = lazyregexp.New(` \(\d+ of \d+ partitions\)$`)
 )
 
-// Broker returns the broker that the finding's subject is, or lies on.
+// Broker returns the broker that the finding's subject names, either directly or as the location of
+// a log.
 func (f Finding) Broker() (id int32, ok bool) {
 	m := brokerInSubject().FindStringSubmatch(f.Subject)
 	if m == nil || f.Group != "" {
@@ -149,5 +151,5 @@ func (f Finding) IsAboutBroker(id int32) bool {
 	return ok && only == id
 }
 
-// baseSubject is the subject without its count of partitions.
+// baseSubject returns the subject without its count of partitions.
 func (f Finding) baseSubject() string { return countInSubject().ReplaceAllString(f.Subject, "") }

@@ -11,19 +11,22 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A broker that is down or impaired, or a bad link, makes partitions leaderless and replicas late.
-// Those findings keep their ids, since scripts select by them. But they are listed below the root
-// finding, which is about the broker or the link, and CountRootCauses does not count them.
+// Findings are grouped by root cause. A broker that is down or impaired, or a bad network link,
+// makes partitions leaderless and replicas fall out of sync. The findings about those effects keep
+// their ids, because scripts select by them. But they are listed under the root finding, which is
+// about the broker or the link, and CountRootCauses does not count them.
 
-// networkCauseID stands among the ids of brokers for the links that no impaired broker explains.
+// networkCauseID is a pseudo broker id in Finding.brokers. It represents the bad links that no
+// impaired broker explains.
 const networkCauseID = kctlmsg.NeitherBroker
 
-// certificateCauseID stands among them for the links whose TLS handshakes are refused.
+// certificateCauseID is a pseudo broker id in Finding.brokers. It represents the links whose TLS
+// handshakes are rejected.
 const certificateCauseID = networkCauseID - 1
 
 const brokerDownID, noControllerID = "broker-down", "no-controller"
 
-// quorumLossCauses lists the voters that do not answer, if their absence leaves the cluster without a
+// quorumLossCauses lists the unresponsive voters, if their absence leaves the cluster without a
 // controller. If the voters are not known, all brokers count as voters.
 func (c Cluster) quorumLossCauses() (ids []int32) {
 	voters := c.Voters()
@@ -39,13 +42,15 @@ func (c Cluster) quorumLossCauses() (ids []int32) {
 	return ids
 }
 
-// isImpaired reports whether an entry of Finding.brokers needs a repair, and not a start.
+// isImpaired reports whether an entry of Finding.brokers is an impaired broker or a pseudo id, that
+// is, a cause that starting a broker would not fix.
 func (c Cluster) isImpaired(id int32) bool {
 	_, ok := c.impairment(id)
 	return ok || id == networkCauseID || id == certificateCauseID
 }
 
-// isolationCauses lists what parts a broker from others: its own impairment, theirs, or networkCauseID.
+// isolationCauses lists what cuts a broker off from other brokers: its own id if it is impaired,
+// the ids of impaired peers, or networkCauseID.
 func (c Cluster) isolationCauses(id int32) (causes []int32) {
 	if b, ok := c.impairment(id); ok && isUnreachableOrBehind(b) {
 		return []int32{id}
@@ -59,8 +64,9 @@ func (c Cluster) isolationCauses(id int32) (causes []int32) {
 	return causes
 }
 
-// outOfSyncCause returns who keeps a replica out of a partition's ISR. A healthy follower is not to blame
-// for its link to the leader, or for a leader that is out of touch.
+// outOfSyncCause returns the broker, or networkCauseID, that keeps a replica out of a partition's
+// ISR. A healthy follower is not the cause if its link to the leader is bad, or if the leader is
+// unreachable or behind in its metadata.
 func (s *Snapshot) outOfSyncCause(p Partition, replica int32) int32 {
 	if p.Leader < 0 || s.isImpaired(replica) || !s.alive(replica) {
 		return replica
@@ -77,7 +83,8 @@ func (s *Snapshot) outOfSyncCause(p Partition, replica int32) int32 {
 	return replica
 }
 
-// outOfSyncCauses is outOfSyncCause for all replicas of some partitions that are not in sync.
+// outOfSyncCauses applies outOfSyncCause to all out-of-sync replicas of the given partitions, and
+// returns the sorted, distinct results.
 func (s *Snapshot) outOfSyncCauses(t Topic, indexes []int32) (ids []int32) {
 	for _, p := range t.Partitions {
 		if _, listed := slices.BinarySearch(indexes, p.Index); !listed {
@@ -93,8 +100,8 @@ func (s *Snapshot) outOfSyncCauses(t Topic, indexes []int32) (ids []int32) {
 	return slices.Compact(ids)
 }
 
-// causesForCount lists the faulty brokers and links, if they have enough replicas to explain that n
-// partitions are in trouble.
+// causesForCount lists the faulty brokers and links, if they have enough replicas to explain n
+// affected partitions. Otherwise it returns nil.
 func (c Cluster) causesForCount(n int) (ids []int32) {
 	links := c.unexplainedLinks()
 	for _, m := range c.Members() {
@@ -110,7 +117,7 @@ func (c Cluster) causesForCount(n int) (ids []int32) {
 	return ids
 }
 
-// causeText names the sorted entries of Finding.brokers.
+// causeText formats the sorted entries of Finding.brokers for Finding.Cause.
 func causeText(ids []int32) string {
 	switch {
 	case ids[0] == certificateCauseID && len(ids) == 1:
@@ -127,7 +134,8 @@ func causeText(ids []int32) string {
 	return BrokerList(ids[1:]) + " and the network"
 }
 
-// fixForEffect is the fix of a consequence. It never says to start a broker that runs.
+// fixForEffect returns the fix of a finding that the given brokers or links have caused. It never
+// advises starting a broker that is running.
 func (c Cluster) fixForEffect(ids []int32) string {
 	if slices.ContainsFunc(ids, c.isImpaired) || slices.ContainsFunc(ids, c.hasResponded) {
 		return "resolve the other findings about " + causeText(ids)
@@ -135,7 +143,8 @@ func (c Cluster) fixForEffect(ids []int32) string {
 	return "start " + causeText(ids)
 }
 
-// groupUnderCauses moves each finding that follows from root findings below the last of those.
+// groupUnderCauses sets Cause in each finding that root findings fully explain, and moves it below
+// the last of those root findings.
 func (c Cluster) groupUnderCauses(found []Finding) []Finding {
 	roots := map[int32]bool{}
 	for _, f := range found {
@@ -173,11 +182,12 @@ func (c Cluster) groupUnderCauses(found []Finding) []Finding {
 
 const dirFullID = "dir-full"
 
-// unknownBroker stands in Finding.needsSpaceOn for a broker that is not known.
+// unknownBroker in Finding.needsSpaceOn means that the broker is not known, so any full disk may be
+// the cause.
 const unknownBroker = -1
 
-// groupUnderFullDisks moves the effects of full disks below the last of those disks. Their own advice
-// would be to bring back brokers that run.
+// groupUnderFullDisks moves the effects of full disks below the last dir-full finding, and replaces
+// their fix. Their own advice would be to bring back brokers that are already running.
 func groupUnderFullDisks(found []Finding) []Finding {
 	full := map[int32]bool{}
 	for _, f := range found {
@@ -207,12 +217,13 @@ func groupUnderFullDisks(found []Finding) []Finding {
 	return slices.Insert(rest, at, effects...)
 }
 
-// IsNested reports whether the finding is listed below the findings about its Cause. The finding about
-// a missing controller is listed first instead, because without a controller all other findings may
-// be out of date.
+// IsNested reports whether the finding is listed under the findings about its Cause. The finding
+// about a missing controller is listed first instead, because without a controller all other
+// findings may be out of date.
 func (f Finding) IsNested() bool { return f.Cause != "" && f.ID != noControllerID }
 
-// IsCausedBy reports whether the finding is an effect of another one of the same examination.
+// IsCausedBy reports whether the finding is an effect of another finding from the same run of the
+// checks.
 func (f Finding) IsCausedBy(cause Finding) bool {
 	switch {
 	case f.Cause == "" || cause.Cause != "":
@@ -223,10 +234,11 @@ func (f Finding) IsCausedBy(cause Finding) bool {
 	return f.Cause == cause.ID
 }
 
-// IsRoot reports whether the finding is about a broker or link, below which its consequences stand.
+// IsRoot reports whether the finding is a root cause: a faulty broker or link, under which its
+// effects are listed.
 func (f Finding) IsRoot() bool { return f.root }
 
-// DisplayFix is Fix, unless that only repeats the advice of the finding's cause.
+// DisplayFix returns Fix, or "" if Fix only repeats the advice of the finding's cause.
 func (f Finding) DisplayFix() string {
 	if f.Cause != "" && !f.ownFix {
 		return ""
@@ -234,7 +246,7 @@ func (f Finding) DisplayFix() string {
 	return f.Fix
 }
 
-// CountRootCauses counts the findings that follow from no other.
+// CountRootCauses counts the findings that are not an effect of another finding.
 func CountRootCauses(found []Finding) (n int) {
 	for _, f := range found {
 		n += oneIf(f.Cause == "")
@@ -242,16 +254,16 @@ func CountRootCauses(found []Finding) (n int) {
 	return n
 }
 
-// Outages are the findings about brokers that are down or impaired and about bad links, with their
-// consequences.
-// Losses that nobody has dismissed come with them.
+// Outages returns the findings about brokers that are down or impaired and about bad links,
+// together with their effects. It also includes data loss reports that have not been dismissed.
 func Outages(c Cluster) []Finding {
 	return slices.DeleteFunc(QuickCheck(c, time.Time{}), func(f Finding) bool {
 		return !f.root && f.ID != recordsLostID && (f.Cause == "" || f.Cause == dirFullID || !f.unhealthy)
 	})
 }
 
-// StaleWarning says why the cluster's description may be old. It is empty if there is a controller.
+// StaleWarning explains why the cluster's description may be out of date. It returns "" if there is
+// a controller.
 func (c Cluster) StaleWarning() string {
 	if c.Controller >= 0 {
 		return ""

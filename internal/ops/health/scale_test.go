@@ -83,8 +83,8 @@ func TestRackCheckAllocatesNothingPerPartition(t *testing.T) {
 	}
 }
 
-// BenchmarkScaleHealthCheck examines a snapshot of 99 brokers and 200,000 partitions, and prepares
-// the findings as the console's overview does.
+// BenchmarkScaleHealthCheck runs the checks on a snapshot of 99 brokers and 200,000 partitions, and
+// prepares the findings as the console's overview does.
 func BenchmarkScaleHealthCheck(b *testing.B) {
 	for _, c := range []struct {
 		name string

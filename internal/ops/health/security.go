@@ -10,9 +10,10 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// securityChecks ask what a security review would ask. Their findings are only Info: a cluster
-// without logins may be meant that way, and scripts rely on doctor's exit status for it. Ports on
-// loopback cause none, so a developer's broker has nothing to do.
+// securityChecks lists the checks that a security review would make. Their findings are only Info,
+// because a cluster may run without authentication on purpose, and scripts rely on the exit status
+// of `kctl doctor` for such a cluster. Ports that are bound to loopback cause no findings, so a
+// developer's broker has none.
 func securityChecks() []Check {
 	return []Check{
 		securityCheck("listener-open", "listeners that accept remote connections without authentication", listenersOpen),
@@ -36,24 +37,24 @@ func securityChecks() []Check {
 	}
 }
 
-// IsAboutSecurity reports whether the findings with an id belong in a security review. That includes
-// the findings about brokers that do not answer, because their settings are unknown.
+// IsAboutSecurity reports whether the findings with an id belong in a security review. That
+// includes the findings about brokers that do not respond, because their settings are unknown.
 func IsAboutSecurity(id string) bool {
 	return RequiredAccess(id) > AccessAnonymous || id == brokerDownID || id == BrokerSilentID
 }
 
-// AccessLevel says which findings about security a reader of the metrics may know of.
+// AccessLevel determines which security findings a client of the metrics endpoint may see.
 type AccessLevel int
 
-// The clearances, the lowest first. All but AccessAnonymous follow the permissions on the cluster
-// that `kctl doctor` needs for the same findings.
+// The access levels, the lowest first. All except AccessAnonymous correspond to the cluster
+// permissions that `kctl doctor` needs for the same findings.
 const (
-	AccessAnonymous       AccessLevel = iota // no login
+	AccessAnonymous       AccessLevel = iota // no authentication
 	AccessDescribe                           // Describe
 	AccessDescribeConfigs                    // also DescribeConfigs
 )
 
-// RequiredAccess returns the clearance that the findings with an id need.
+// RequiredAccess returns the access level that is needed to see the findings with an id.
 func RequiredAccess(id string) AccessLevel {
 	switch {
 	case slices.ContainsFunc(securityChecks(), func(c Check) bool { return c.ID == id }):
@@ -68,7 +69,7 @@ func RequiredAccess(id string) AccessLevel {
 // added.
 type weakness struct{ evidence, fix string }
 
-// securityCheck makes a check from a rule that judges one broker. Brokers mostly have the same
+// securityCheck makes a check from a rule that evaluates one broker. Brokers mostly have the same
 // settings, so brokers with the same weakness share a finding.
 func securityCheck(id, doc string, rule func(*kctlmsg.SecurityFacts) []weakness) Check {
 	return Check{ID: id, Doc: doc, Needs: PartLogs, run: func(s *Snapshot) (out []Finding) {
@@ -110,7 +111,7 @@ func weaknessIf(holds bool, evidence, fix string) []weakness {
 func weakListeners(s *kctlmsg.SecurityFacts, weak func(kctlmsg.PortSecurity) bool, evidence, fix string) (out []weakness) {
 	for _, l := range s.Listeners {
 		subject, fix := "listener "+l.Name, fix
-		if strings.HasPrefix(l.Name, "karst.") { // a further HTTP port, by its setting
+		if strings.HasPrefix(l.Name, "karst.") { // an additional HTTP port, named after its setting
 			secure := "enable authentication and use an https:// address in " + l.Name
 			if l.Encrypted {
 				secure = "enable authentication"
@@ -291,8 +292,9 @@ func crlOutdated(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// groupACLsIgnored reports the brokers that give no login any groups, although ACLs name some. It
-// is a warning if other brokers do, since a person can then escape a Deny by choosing the broker.
+// groupACLsIgnored reports the brokers that do not read users' groups during authentication,
+// although ACLs refer to Group principals. It is a warning if other brokers do read them, because a
+// user can then bypass a Deny ACL by choosing the broker.
 func groupACLsIgnored(s *Snapshot) (out []Finding) {
 	severity, acls := Info, 0
 	for _, a := range s.Logs {

@@ -9,7 +9,7 @@ import (
 
 type security = kctlmsg.SecurityFacts
 
-// secured reports brokers 1 to 3 as a review would like them, but for a change to brokers 2 and 3.
+// secured gives brokers 1 to 3 a secure configuration, and then applies change to brokers 2 and 3.
 func secured(change func(*security)) fault {
 	return func(s *Snapshot) {
 		safe := kctlmsg.PortSecurity{Name: "L", Exposed: true, Encrypted: true, RequiresAuth: true, Cleartext: true}

@@ -11,23 +11,24 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Brokers differ in a default because it is being changed, or because a line is missing in some
-// broker's file. A cluster-wide value overrides all files for good, so the advice never prints the
-// built-in value that only a minority has.
+// A default differs between brokers either during a rolling change, or because a line is missing
+// from some broker's configuration file. A cluster-wide value permanently overrides all files, so
+// the advice never recommends a built-in value that only a minority of the brokers uses.
 
-// valueGroup is the brokers that have one value of a default.
+// valueGroup is the set of brokers that have the same value for a default.
 type valueGroup struct {
 	value    string
 	brokers  []int32
-	explicit int // how many of them set it
+	explicit int // how many of them set it explicitly
 }
 
-// compare puts the larger camp first, and of two equal ones that which has chosen its value.
+// compare orders the larger group first. Of two groups of equal size, the one in which more brokers
+// set the value explicitly comes first.
 func (c valueGroup) compare(o valueGroup) int {
 	return cmp.Or(len(o.brokers)-len(c.brokers), o.explicit-c.explicit)
 }
 
-// groupByValue returns the camps in their order.
+// groupByValue groups the brokers by their value, and sorts the groups with valueGroup.compare.
 func groupByValue(d kctlmsg.DefaultMismatch) (groups []valueGroup) {
 	for _, id := range slices.Sorted(maps.Keys(d.Values)) {
 		at := slices.IndexFunc(groups, func(c valueGroup) bool { return c.value == d.Values[id] })
@@ -43,10 +44,10 @@ func groupByValue(d kctlmsg.DefaultMismatch) (groups []valueGroup) {
 	return groups
 }
 
-// hasWinner reports whether the first camp is ahead of all others.
+// hasWinner reports whether the first group sorts strictly before all others.
 func hasWinner(groups []valueGroup) bool { return len(groups) > 1 && groups[0].compare(groups[1]) < 0 }
 
-// adviceForMismatch leads back to the value that most brokers have. A tie is left to the user.
+// adviceForMismatch recommends the value that most brokers have. In a tie, the user must choose.
 func adviceForMismatch(d kctlmsg.DefaultMismatch) string {
 	value, text, subject := "VALUE", "the same value", "This"
 	groups := groupByValue(d)
@@ -68,7 +69,8 @@ func adviceForMismatch(d kctlmsg.DefaultMismatch) string {
 	return fix
 }
 
-// clusterWideAdvice leaves --yes out, so that a command which deletes records shows its plan and asks.
+// clusterWideAdvice returns the advice to set a cluster-wide value. It omits --yes, so that a
+// command that deletes records shows its plan and asks for confirmation.
 func clusterWideAdvice(d kctlmsg.DefaultMismatch, value string) string {
 	fix := fmt.Sprintf("set a cluster-wide value, which overrides all configuration files: `kctl config set broker "+
 		"default %s=%s`",
@@ -79,7 +81,8 @@ func clusterWideAdvice(d kctlmsg.DefaultMismatch, value string) string {
 	return fix
 }
 
-// deletionWarning returns a sentence on what goes once all brokers have a value, if anything does.
+// deletionWarning returns a sentence about the data that is deleted once all brokers have the
+// value, or "" if none is.
 func deletionWarning(subject string, d kctlmsg.DefaultMismatch, value string) string {
 	if !d.AffectsDeletion || value == d.Effective {
 		return ""
@@ -92,8 +95,8 @@ func deletionWarning(subject string, d kctlmsg.DefaultMismatch, value string) st
 		subject, d.Names[0], d.Effective)
 }
 
-// recordsDeletedBy describes the records that a default removes. It returns "" for a default that has
-// little to do with the size of the logs.
+// recordsDeletedBy describes the records that a default deletes. It returns "" for a default that
+// has little effect on the size of the logs.
 func recordsDeletedBy(name, value string) string {
 	text := settingText(name, value)
 	return map[string]string{
@@ -104,8 +107,9 @@ func recordsDeletedBy(name, value string) string {
 	}[name]
 }
 
-// shorterDefaults returns the defaults that would free space if they did not wait for some broker,
-// and for each the advice that puts it in force.
+// shorterDefaults returns the defaults that would free disk space, but are not in effect because
+// some broker has a value that retains more. For each, it also returns the advice that puts the
+// shorter value into effect.
 func (s *Snapshot) shorterDefaults() (names, fixes []string) {
 	for _, d := range s.expiryStatus().Mismatches {
 		name, groups := d.Names[0], groupByValue(d)

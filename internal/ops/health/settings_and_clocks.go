@@ -16,14 +16,17 @@ import (
 )
 
 const (
-	// rollingChangeGrace is how long a change of a setting may take from one broker to the next.
+	// rollingChangeGrace is how long a rolling configuration change may take from one broker to the
+	// next before the mismatch becomes a warning.
 	rollingChangeGrace = 30 * time.Minute
-	// maxSuspendTime is the largest step of a clock that a machine's sleep explains: a long weekend.
+	// maxSuspendTime is the largest clock jump that a suspended machine can plausibly explain: a
+	// long weekend.
 	maxSuspendTime = 4 * 24 * time.Hour
 	fixClockAdvice = "correct the broker's clock, and run a time service such as chrony or ntpd on every machine"
 )
 
-// expiryStatus returns the view of the controller, or else of any broker that has one.
+// expiryStatus returns the comparison of the brokers' clocks and defaults. It prefers the
+// controller's, and otherwise uses that of any broker that has completed the comparison.
 func (s *Snapshot) expiryStatus() (best kctlmsg.ExpiryStatus) {
 	for _, a := range s.Logs {
 		if a.Expiry != nil && !a.Expiry.AwaitingPeers {
@@ -56,7 +59,8 @@ func clockSkew(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// retentionDeferred names the brokers that do not delete by their wall clock.
+// retentionDeferred reports the brokers on which retention is suspended, or does not currently
+// follow the system clock.
 func retentionDeferred(s *Snapshot) (out []Finding) {
 	for _, l := range s.Logs {
 		a := cmp.Or(l.Expiry, &kctlmsg.ExpiryStatus{ClockJumpMs: l.ClockJumpMs})
@@ -100,7 +104,8 @@ func settingsDiffer(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// settingsChanging does not let a cluster pass as ready while a difference is too new for a warning.
+// settingsChanging fails the production checklist for a mismatch that is too recent for
+// settingsDiffer to warn about.
 func settingsChanging(s *Snapshot) (out []Finding) {
 	for _, d := range s.expiryStatus().Mismatches {
 		if s.mismatchAge(d) < rollingChangeGrace {
@@ -114,7 +119,8 @@ func settingsChanging(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// mismatchAge asks the broker that has seen a difference for longest, so that a restart does not renew it.
+// mismatchAge returns the longest time for which any broker has seen a mismatch, so that one
+// broker's restart does not reset the age.
 func (s *Snapshot) mismatchAge(d kctlmsg.DefaultMismatch) (age time.Duration) {
 	for _, l := range s.Logs {
 		for _, o := range cmp.Or(l.Expiry, &kctlmsg.ExpiryStatus{}).Mismatches {
@@ -163,7 +169,7 @@ func describeMismatch(d kctlmsg.DefaultMismatch) (evidence, fix string) {
 }
 
 func settingText(name, value string) string {
-	ms, err := strconv.ParseInt(value, 10, 43) // larger numbers stand for no limit
+	ms, err := strconv.ParseInt(value, 10, 43) // larger numbers mean no limit
 	switch {
 	case err != nil || ms < 0 || !strings.HasSuffix(name, ".ms"):
 		return cmp.Or(value, "empty")

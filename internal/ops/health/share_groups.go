@@ -10,13 +10,14 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// The sentences that only share groups have.
+// This file has the diagnoses that apply only to share groups.
 
-// maxResets is the most partitions for which one advice has a command.
+// maxResets is the maximum number of partitions for which one diagnosis prints a reset command.
 const maxResets = 6
 
-// discardedRecords tells of the records that were lately given up without a dead letter. That is a warning
-// even for a group without members, whom the records may have crashed.
+// discardedRecords reports records that were recently discarded without being written to a
+// dead-letter topic. That is a warning even for a group without members, because those records may
+// have crashed the consumers.
 func discardedRecords(p kctlmsg.GroupProgress) []Diagnosis {
 	var records, lastMs int64
 	var topic string
@@ -74,7 +75,8 @@ func deferredRecords(p kctlmsg.GroupProgress) []Diagnosis {
 	return []Diagnosis{{Reason: ReasonDeferred, Text: "The group has " + listText(parts) + "."}}
 }
 
-// inFlightLimitReached leaves out a window that busy members fill for a moment.
+// inFlightLimitReached reports partitions that deliver no new records because of the limit on
+// in-flight records. It ignores the case in which busy members reach the limit only briefly.
 func (t topicProgress) inFlightLimitReached() []Diagnosis {
 	if t.Queue.Full == 0 || t.Queue.Paused == 0 && (!t.isBehind() || t.Read > 0) {
 		return nil
@@ -128,7 +130,8 @@ func locksOf(p kctlmsg.GroupProgress) (all kctlmsg.LockStats) {
 	return all
 }
 
-// locksExpire is no warning for a single expiry, as when the machine of a member has failed.
+// locksExpire reports expired record locks. A single expiry, as when a member's machine has failed,
+// is not a warning.
 func locksExpire(p kctlmsg.GroupProgress, l kctlmsg.LockStats) []Diagnosis {
 	if l.Expired == 0 || p.Members == 0 {
 		return nil

@@ -8,45 +8,46 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// SnapshotParts is a set of the optional parts of a Snapshot, each of which costs requests to gather. The
-// field Cluster is always filled.
+// SnapshotParts is a set of the optional parts of a Snapshot, each of which takes additional
+// requests to gather. The field Cluster is always filled.
 type SnapshotParts uint8
 
-// The parts.
+// The parts, and the fields of Snapshot that each one fills.
 const (
-	PartTopics       SnapshotParts = 1 << iota // Listeners and Topics
-	PartLogs                                   // Logs and Silent
-	PartDisks                                  // Disks and Growth; Karst's brokers report both in the Cluster
-	PartTransactions                           // Hanging
-	PartMirrors                                // MirrorStatus
-	PartStore                                  // Archive
-	PartBalance                                // Balance
-	PartGroups                                 // Groups
+	PartTopics       SnapshotParts = 1 << iota // fills Live and Topics
+	PartLogs                                   // fills Logs and Silent
+	PartDisks                                  // fills Disks and Growth; Karst brokers report both in Cluster
+	PartTransactions                           // fills Hanging
+	PartMirrors                                // fills MirrorStatus
+	PartStore                                  // fills Archive
+	PartBalance                                // fills Balance
+	PartGroups                                 // fills Groups
 
 	AllParts SnapshotParts = 1<<iota - 1
 )
 
-// partNames says what each part holds, in their order.
+// partNames describes each part, in the order of the constants.
 var partNames = [...]string{
 	"topics", "logs", "disks", "transactions", "mirrors", "the object store", "the balance of the brokers", "groups",
 }
 
-// Snapshot is what was gathered about a cluster.
+// Snapshot is the data that was gathered about a cluster, and the input of the checks. Support
+// bundles encode it as JSON, under its field names.
 type Snapshot struct {
 	Cluster            // empty for Apache Kafka
-	Taken   time.Time  // on the gatherer's clock
+	Taken   time.Time  // on the clock of the process that gathered it
 	Live    []Listener // the brokers that Metadata lists, by id
 	Topics  []Topic    // those that the user may describe, by name
 	Logs    []kctlmsg.DescribeLogsResponse
 	Silent  map[int32]string // why a live broker did not describe its logs
 	Disks   []Disk           // of Apache Kafka
-	Growth  bool             // the part Disks was asked for, so the brokers' reports of growth count
+	Growth  bool             // PartDisks was requested, so the brokers' reports of growth are used
 	Crowded []LowSpaceDisk   // see LowSpaceDisks
 	Hanging []kctlmsg.OpenTxn
 	Groups  []kctlmsg.GroupProgress // those that the user may describe
 	Gaps    []DataGap
 
-	// Gathered are the parts that were asked for. Gaps says what of them is missing.
+	// Gathered is the set of parts that were requested. Gaps lists what is missing from them.
 	Gathered SnapshotParts
 
 	GroupsLeftOut, LiveGroupsLeftOut int // see kctlmsg.Lags
@@ -55,8 +56,8 @@ type Snapshot struct {
 	MirrorStatus []kctlmsg.Mirror
 	Archive      ArchiveReports
 	Balance      kctlmsg.BalanceStatus
-	// Later is a second snapshot, taken after a pause, or nil. Checks use it to rule out problems
-	// that end by themselves.
+	// Later is a second snapshot, taken after RecheckDelay, or nil. Checks use it to rule out
+	// transient problems.
 	Later *Snapshot
 }
 
@@ -93,7 +94,7 @@ type Disk struct {
 	Total, Usable int64
 }
 
-// Used is the used share, from 0 to 1.
+// Used returns the used fraction, from 0 to 1.
 func (d Disk) Used() float64 {
 	if d.Total <= 0 {
 		return 0
@@ -101,8 +102,8 @@ func (d Disk) Used() float64 {
 	return 1 - float64(d.Usable)/float64(d.Total)
 }
 
-// RecheckDelay returns after which pause the second snapshot, Later, should be gathered for the
-// checks. It is 0 if they need none.
+// RecheckDelay returns how long to wait before gathering the second snapshot, Later, for the
+// checks. It returns 0 if they need none.
 func (s *Snapshot) RecheckDelay(checks []Check) (delay time.Duration) {
 	for _, c := range checks {
 		if c.recheckDelay != nil {
@@ -112,7 +113,8 @@ func (s *Snapshot) RecheckDelay(checks []Check) (delay time.Duration) {
 	return delay
 }
 
-// SettleTime is how long a replica, the metadata or a marker may be late without being reported.
+// SettleTime is how long a replica, a broker's metadata or a transaction marker may lag without
+// being reported.
 const SettleTime = 2 * time.Second
 
 func recheckIf(suspect bool) time.Duration {

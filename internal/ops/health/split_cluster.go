@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// Brokers that have each started alone stay separate clusters. Each is healthy by itself, while
-// clients spread their records over all of them. Three signs give that away: a broker is alone
-// although it expects others, gossip meets another cluster, or the addresses that a client was
-// given answer with different cluster ids.
+// Brokers that have each started alone remain separate clusters. Each cluster is healthy on its
+// own, while clients spread their records over all of them. Three symptoms reveal this: a broker is
+// alone although it expects others, gossip encounters another cluster, or a client's bootstrap
+// addresses respond with different cluster ids.
 
 // separateClustersAdvice is the advice of all three findings about separate clusters. The brokers of the
 // other clusters must be stopped before an emptied broker starts, which would otherwise join
@@ -19,14 +19,14 @@ const separateClustersAdvice = "separate clusters cannot be merged. To end up wi
 	"move their data directories away. When you start those brokers again, they join the remaining cluster without " +
 	"their old data (see \"Separate clusters\" in docs/install.md). "
 
-// ContactedBroker is an address, and the cluster of the broker that has answered there.
+// ContactedBroker is an address, and the cluster id of the broker that responded there.
 type ContactedBroker struct{ Addr, ClusterID string }
 
-// SplitCluster lists contacts that belong to more than one cluster. The cluster of the first is the one
-// that is used and described.
+// SplitCluster lists contacted brokers that belong to more than one cluster. The cluster of the
+// first entry is the one that is used and described.
 type SplitCluster []ContactedBroker
 
-// DetectSplit returns nil if all contacts belong to one cluster.
+// DetectSplit returns the contacts as a SplitCluster, or nil if they all belong to one cluster.
 func DetectSplit(contacts []ContactedBroker) SplitCluster {
 	if !slices.ContainsFunc(contacts, func(c ContactedBroker) bool { return c.ClusterID != contacts[0].ClusterID }) {
 		return nil
@@ -83,9 +83,9 @@ func brokersAlone(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// foreignCluster reports brokers of another cluster that a broker has met. Only one at the broker's
-// own join addresses makes the cluster unhealthy. Anybody may connect from outside, and that must
-// not hold up a rolling restart.
+// foreignCluster reports the brokers of another cluster that a broker has encountered. Only one at
+// the broker's own --join addresses makes the cluster unhealthy. Anybody can connect from outside,
+// and that must not block a rolling restart.
 func foreignCluster(s *Snapshot) (out []Finding) {
 	for _, m := range s.Members() {
 		for _, other := range m.Node.Strangers {

@@ -20,7 +20,7 @@ func strayLogs(s *Snapshot) (out []Finding) {
 	for _, a := range s.Logs {
 		severity, replaced := Info, int64(0)
 		for _, strays := range a.Strays {
-			if strays.UntilRebuilt { // they go by themselves, so they make no warning of the others
+			if strays.UntilRebuilt { // these are deleted automatically, so they do not count towards a warning
 				replaced += strays.Bytes
 			}
 		}
@@ -40,7 +40,7 @@ func strayFinding(a kctlmsg.DescribeLogsResponse, severity Severity, strays kctl
 	prune := pruneCommand(a, strays)
 	left := time.Duration(strays.ExpiresInMs) * time.Millisecond
 	expiry := "will be deleted automatically in " + humanize.Duration(left)
-	if strays.UntilRebuilt { // that needs nobody, and the advice for a full disk names them
+	if strays.UntilRebuilt { // no action is needed, and the advice for a full disk lists them
 		severity, expiry = Info, "will be deleted automatically when the new replica is in sync"
 	} else if strays.Kept {
 		expiry = "is never deleted automatically"
@@ -66,8 +66,8 @@ func strayFinding(a kctlmsg.DescribeLogsResponse, severity Severity, strays kctl
 	}
 }
 
-// pruneCommand deletes these strays of a broker and no others. If their topic has more, which may be
-// last copies, it names the directories.
+// pruneCommand returns the command that deletes exactly these stray logs of a broker. If their
+// topic has other stray logs, which may be last copies, the command names the directories.
 func pruneCommand(a kctlmsg.DescribeLogsResponse, strays kctlmsg.StrayLogSummary) string {
 	names, flag := []string{strays.Topic}, ""
 	if strays.Kept {
@@ -91,7 +91,8 @@ func pruneCommand(a kctlmsg.DescribeLogsResponse, strays kctlmsg.StrayLogSummary
 	return fmt.Sprintf("`kctl broker prune %d%s%s`", a.Broker, words, flag)
 }
 
-// pruneAdvice begins the advice for a crowded disk with its largest stray logs, or returns "".
+// pruneAdvice returns the first part of the advice for a nearly full disk, which is to delete its
+// largest stray logs. It returns "" if there are none.
 func (s *Snapshot) pruneAdvice(d LowSpaceDisk) (advice string, topics []string) {
 	at := slices.IndexFunc(s.Logs, func(a kctlmsg.DescribeLogsResponse) bool { return a.Broker == d.Broker })
 	if at < 0 {
@@ -123,8 +124,9 @@ func (d LowSpaceDisk) containsLog(log string) bool {
 	})
 }
 
-// strayRecoveryAdvice begins the advice for a damaged log with the stray logs of its partition, such as
-// those of former replicas. It returns "" if there are none.
+// strayRecoveryAdvice returns the first part of the advice for a corrupt log, which is to export
+// the stray logs of its partition, such as those of former replicas. It returns "" if there are
+// none.
 func (s *Snapshot) strayRecoveryAdvice(l kctlmsg.LogProblem) string {
 	places := s.strayLocations(l.Topic, l.Partition, "run `kctl log dump --committed %[2]s` on the machine of broker %[1]d")
 	if len(places) == 0 {
@@ -134,7 +136,8 @@ func (s *Snapshot) strayRecoveryAdvice(l kctlmsg.LogProblem) string {
 		strings.Join(places, ", or ") + " (docs/operations.md shows how to produce them again). As for the corrupt log, "
 }
 
-// strayLocations names the first stray logs of a partition. The format gets a broker and a path.
+// strayLocations describes the first few stray logs of a partition. format receives a broker id and
+// a path.
 func (s *Snapshot) strayLocations(topic string, partition int32, format string) (places []string) {
 	for _, a := range s.Logs {
 		for _, strays := range a.Strays {

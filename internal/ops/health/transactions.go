@@ -11,12 +11,14 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A transaction hangs when a partition holds it open and no coordinator will send its marker. It
-// blocks read_committed consumers for good. The marker may have been lost after the producer was
-// told of a commit, so aborting is not always right: the advice follows what the coordinator knows.
+// A transaction hangs when it is open in a partition and no coordinator will send its marker. It
+// blocks read_committed consumers indefinitely. The marker may have been lost after the commit was
+// acknowledged to the producer, so aborting is not always correct: the advice depends on what the
+// coordinator knows.
 
-// IsHanging reports whether no coordinator will end an open transaction. The caller reads the partition,
-// then the coordinator, then the partition again, so that t did not just begin or end.
+// IsHanging reports whether no coordinator will end an open transaction. The caller must read the
+// partition, then the coordinator, then the partition again, to rule out that t has just begun or
+// ended.
 func IsHanging(t kctlmsg.OpenTxn) bool {
 	c := t.Coordinator
 	if c == nil || !c.Includes {
@@ -28,10 +30,10 @@ func IsHanging(t kctlmsg.OpenTxn) bool {
 	return c.State == metadata.TxnOngoing.String() && c.Epoch > t.Epoch
 }
 
-// WithCoordinatorState returns open transactions together with their producers' state in the metadata. It leaves
-// out transactions in deleted topics, and in mirrored topics, where the source cluster ends them.
-// It searches the transactional ids with an unfinished transaction first, and all ids only for the
-// producers that it has not found there.
+// WithCoordinatorState returns the open transactions, each with its producer's state from the
+// metadata. It omits transactions in deleted topics, and in mirror topics, where the source cluster
+// ends them. It searches the transactional ids with an unfinished transaction first, and all ids
+// only for the producers that it has not found there.
 func WithCoordinatorState(im *metadata.Image, open []kctlmsg.OpenTxn) (out []kctlmsg.OpenTxn) {
 	known := map[int64]*metadata.Txn{}
 	for _, t := range open {
@@ -65,7 +67,8 @@ func WithCoordinatorState(im *metadata.Image, open []kctlmsg.OpenTxn) (out []kct
 	return out
 }
 
-// TxnOutcome is what the coordinator knows of how a hanging transaction was decided.
+// TxnOutcome is what the coordinator knows about whether a hanging transaction was committed or
+// aborted.
 type TxnOutcome string
 
 // The outcomes. The coordinator remembers only a producer's last transaction. That is certainly the
@@ -99,7 +102,8 @@ func TxnOutcomeOf(t kctlmsg.OpenTxn) TxnOutcome {
 	return TxnOutcomeUnknown
 }
 
-// ExplainHanging says what the coordinator knows of a hanging transaction, and how to end it.
+// ExplainHanging describes what the coordinator knows about a hanging transaction, and how to end
+// it.
 func ExplainHanging(t kctlmsg.OpenTxn) (knows, fix string) {
 	where := fmt.Sprintf("--topic %s --partition %d --start-offset %d --yes",
 		humanize.ShellQuote(t.Topic), t.Partition, t.Start)
@@ -137,8 +141,8 @@ func StillHanging(first, second []kctlmsg.OpenTxn) []kctlmsg.OpenTxn {
 	})
 }
 
-// hangingRecheckDelay delays the second snapshot, which leaves time for the markers that a coordinator
-// writes again after a start.
+// hangingRecheckDelay delays the second snapshot, which leaves time for the markers that a
+// coordinator writes again after startup.
 func hangingRecheckDelay(s *Snapshot) time.Duration { return recheckIf(len(s.Hanging) > 0) }
 
 func hangingTxns(s *Snapshot) (out []Finding) {

@@ -21,14 +21,15 @@ func AbortFilter(f *FetchResult) (filter batch.AbortFilter) {
 	return filter
 }
 
-// Batch is a fetched batch whose checksum is right.
+// Batch is a fetched batch whose checksum is valid.
 type Batch struct {
 	batch.Batch
 	Aborted bool // it belongs to an aborted transaction
 }
 
-// Batches yields the batches of f, also markers and batches that compaction has emptied. It ends
-// silently at a batch that the fetch's limit has truncated, and with an error at a damaged one.
+// Batches yields the batches of f, including markers and batches that compaction has emptied. It
+// ends silently at a batch that the fetch's size limit has truncated, and with an error at a
+// corrupt one.
 func Batches(f *FetchResult) iter.Seq2[Batch, error] {
 	return func(yield func(Batch, error) bool) {
 		filter := AbortFilter(f)
@@ -51,14 +52,14 @@ type Decoder struct {
 	record kgo.Record
 }
 
-// NewDecoder returns a decoder that refuses a batch which decompresses to more than maxBatchBytes.
+// NewDecoder returns a decoder that rejects a batch which decompresses to more than maxBatchBytes.
 func NewDecoder(tp ops.TopicPartition, maxBatchBytes int) *Decoder {
 	return &Decoder{batch.NewReader(maxBatchBytes), kgo.Record{Topic: tp.Topic, Partition: tp.Partition}}
 }
 
 // Records yields the records of b from an offset on; a fetch returns whole batches, so the first
 // may begin before the offset. Each record and its bytes are valid until the next one is yielded.
-// Err says whether the batch could be read to its end.
+// Err reports whether the batch could be read to its end.
 func (d *Decoder) Records(b Batch, from int64) iter.Seq[*kgo.Record] {
 	return func(yield func(*kgo.Record) bool) {
 		defer d.reader.Close()
@@ -92,7 +93,7 @@ func (d *Decoder) Err() error { return d.reader.Err() }
 
 // FirstRecord returns the first record of f, from an offset on, that a consumer would get. If there
 // is none, next is the offset to fetch next. It decodes with franz-go, because another cluster may
-// send the message formats from before batches.
+// send the legacy message formats.
 func (r Reader) FirstRecord(f *FetchResult, from int64) (first *kgo.Record, next int64) {
 	o := kgo.ProcessFetchPartitionOpts{Offset: from}
 	if r.Committed {

@@ -1,11 +1,12 @@
-// Package logread reads partitions by offset, as a client: it finds their leaders, asks those for
-// offsets and batches, and walks the records of a response.
+// Package logread reads partitions by offset, as a client. Leaders finds the partition leaders, a
+// Reader sends them ListOffsets and Fetch requests, and Batches and Decoder iterate over the
+// records of a response.
 //
-// A consumer of a client library reads ahead into memory that no budget counts, and silently skips
-// gaps, markers and aborted records. The callers of this package must bound that memory or see what
-// is skipped, so each call here is one request to a leader. Nothing is cached and nothing is
-// repeated: the caller decides how a request travels, as which user, and what follows a failure.
-// The package works with any Kafka-compatible cluster.
+// A client library's consumer prefetches into memory that no budget accounts for, and silently
+// skips gaps, markers and aborted records. The callers of this package must bound that memory or
+// see what is skipped, so each call here is one request to a leader. Nothing is cached or retried:
+// the caller decides how a request is sent, as which user, and how to handle a failure. The package
+// works with any Kafka-compatible cluster.
 package logread
 
 import (
@@ -61,15 +62,15 @@ func NoRetry(cl *kgo.Client) Transport {
 	}
 }
 
-// Retrying is NoRetry, but lets the client repeat a request whose connection fails.
+// Retrying is like NoRetry, but lets the client repeat a request whose connection fails.
 func Retrying(cl *kgo.Client) Transport {
 	return func(ctx context.Context, broker int32, req kmsg.Request) (kmsg.Response, error) {
 		return cl.Broker(int(broker)).RetriableRequest(ctx, req)
 	}
 }
 
-// The versions in which requests go over a plain connection. This release and the previous one
-// support them. A client library replaces them by the versions that it has negotiated.
+// The request versions for a plain connection. This release and the previous one support them. A
+// client library replaces them with the versions that it has negotiated.
 const (
 	FetchVersion       = 13
 	listOffsetsVersion = 7
@@ -79,7 +80,7 @@ const (
 type Reader struct {
 	Send      Transport
 	Committed bool // the isolation level is read_committed
-	// CheckEpoch makes a broker refuse the request unless its leader epoch is the log's Epoch.
+	// CheckEpoch makes a broker reject the request unless its leader epoch is the log's Epoch.
 	CheckEpoch bool
 	// MaxBytes bounds what a fetch returns of each partition. The first batch may exceed it.
 	MaxBytes int32
@@ -116,7 +117,7 @@ const (
 	LocalStart = -4 // the first offset on the leader's own disk; those before it are archived
 )
 
-// PartitionError says why the offset of a partition is missing.
+// PartitionError is the reason why the offset of a partition is missing.
 type PartitionError struct {
 	Partition int32
 	Err       error
@@ -177,8 +178,8 @@ type Position struct {
 // At returns the position of an offset whose LastEpoch is unknown.
 func At(log ops.PartitionLog, offset int64) Position { return Position{log, offset, -1} }
 
-// FetchRequest makes the request for positions in different partitions of one leader. The
-// positions of each topic must stand together.
+// FetchRequest builds the request for positions in different partitions of one leader. The
+// positions of each topic must be adjacent.
 func (r Reader) FetchRequest(positions []Position) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
 	req.Version, req.IsolationLevel = FetchVersion, r.isolationLevel()
@@ -195,11 +196,11 @@ func (r Reader) FetchRequest(positions []Position) *kmsg.FetchRequest {
 	return req
 }
 
-// FetchResult is what a fetch response says about one partition.
+// FetchResult is the part of a fetch response for one partition.
 type FetchResult = kmsg.FetchResponseTopicPartition
 
-// FetchAll sends the FetchRequest for some positions, and returns their answers in the same order.
-// An answer is nil if the response leaves its partition out, and it may have an error code.
+// FetchAll sends the FetchRequest for some positions, and returns their results in the same order.
+// A result is nil if the response omits its partition, and it may have an error code.
 func (r Reader) FetchAll(ctx context.Context, positions []Position) ([]*FetchResult, error) {
 	raw, err := r.send(ctx, positions[0].Leader, r.FetchRequest(positions))
 	if err != nil {

@@ -51,7 +51,7 @@ func TestOffsetsQueriesEachLeaderOnceAndReturnsPartialResults(t *testing.T) {
 
 func TestFetchAllMatchesResponsesByTopicNameOrID(t *testing.T) {
 	for _, byID := range []bool{false, true} {
-		// The broker answers in reverse order, and leaves out every partition 1.
+		// The broker responds in reverse order, and omits partition 1 of every topic.
 		r := Reader{Send: func(_ context.Context, _ int32, req kmsg.Request) (kmsg.Response, error) {
 			resp := &kmsg.FetchResponse{}
 			for _, asked := range slices.Backward(req.(*kmsg.FetchRequest).Topics) {

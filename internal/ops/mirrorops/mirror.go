@@ -1,7 +1,8 @@
-// Package mirrorops creates, describes and changes mirrors. The brokers do the copying and hold all
-// state, so an operation that was interrupted can be run again.
+// Package mirrorops creates, describes and changes mirrors, and waits for cutovers and failovers.
+// The brokers mirror the data and hold all state, so an interrupted operation can be run again.
 //
-// Packages verify and back run in kctl, so that they see both clusters as any client does.
+// The subpackages verify and failback run in kctl instead, so that they see both clusters as any
+// client does.
 package mirrorops
 
 import (
@@ -24,7 +25,7 @@ var ErrUnsupported error = &operr.Error{
 	Advice: "-b must specify the destination Karst cluster, not the source",
 }
 
-// Client reaches the cluster that holds the copy.
+// Client accesses the destination cluster of a mirror.
 type Client struct{ ops.Client }
 
 // Describe returns the status of all mirrors, or of the one that q names.
@@ -61,8 +62,8 @@ func (c Client) status(ctx context.Context, q kctlmsg.MirrorsRequest) (kctlmsg.M
 	return all.Mirrors[i], nil
 }
 
-// Create creates a mirror, or in a dry run returns only its plan. If the brokers refuse, it returns
-// the known part of the plan along with the error.
+// Create creates a mirror, or in a dry run returns only its plan. If the brokers reject the
+// request, it returns the known part of the plan along with the error.
 func (c Client) Create(ctx context.Context, q kctlmsg.CreateMirrorRequest) (kctlmsg.MirrorPlan, error) {
 	plan, err := callWithFullTimeout(ctx, c, kctlmsg.CreateMirror, kctlmsg.CreateMirrorKey, q)
 	if err == nil {
@@ -82,7 +83,7 @@ func (c Client) WaitForTopics(ctx context.Context, plan kctlmsg.MirrorPlan) erro
 	return c.WaitForLeaders(ctx, names)
 }
 
-// ActionChange returns q as a change, which stores the brokers' answer in changed.
+// ActionChange returns q as a change, which stores the brokers' response in changed.
 func (c Client) ActionChange(q kctlmsg.ChangeMirrorRequest, changed *kctlmsg.ChangeMirrorResponse) ops.Change {
 	ch := ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
 		if q.Action == kctlmsg.MirrorResume {
@@ -96,8 +97,8 @@ func (c Client) ActionChange(q kctlmsg.ChangeMirrorRequest, changed *kctlmsg.Cha
 	return ch
 }
 
-// WarnOfPendingDeletions warns of what a pause holds back, which may be why the mirror is paused.
-// It returns the mirror's status.
+// WarnOfPendingDeletions warns of the deletions that a paused mirror would apply once it is
+// resumed, which may be why it was paused. It returns the mirror's status.
 func (c Client) WarnOfPendingDeletions(ctx context.Context, name string) kctlmsg.Mirror {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout/2)
 	defer cancel()
@@ -113,7 +114,7 @@ func (c Client) WarnOfPendingDeletions(ctx context.Context, name string) kctlmsg
 	return m
 }
 
-// Change sends one action. Every action may be repeated, so it is sent again if a broker is lost.
+// Change sends one action. Every action is idempotent, so it is sent again if a broker is lost.
 func (c Client) Change(ctx context.Context, q kctlmsg.ChangeMirrorRequest) (kctlmsg.ChangeMirrorResponse, error) {
 	changed, err := ops.RetryLostBroker(ctx, c.Client, func() (kctlmsg.ChangeMirrorResponse, error) {
 		return callWithFullTimeout(ctx, c, kctlmsg.ChangeMirror, kctlmsg.ChangeMirrorKey, q)

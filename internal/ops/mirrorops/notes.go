@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Note is something about a mirror that its figures do not show.
+// Note describes a condition of a mirror that its lag and counters do not show.
 type Note struct {
 	Kind  string `json:"kind"`
 	Topic string `json:"topic,omitempty"`
@@ -122,8 +122,8 @@ func pendingNotes(t kctlmsg.MirrorTopic, now time.Time) (notes []Note) {
 	return notes
 }
 
-// Omissions returns notes about what a mirror, existing or planned, does not copy, so that the
-// operator must do it.
+// Omissions returns notes about what an existing or planned mirror does not copy, and what the
+// operator must therefore set up manually.
 func Omissions(x kctlmsg.MirrorMetadata) []Note {
 	warnings := slices.DeleteFunc(slices.Clone(x.Skipped), func(n kctlmsg.MirrorNote) bool {
 		return n.Kind == "" || n.Kind == kctlmsg.NoteNotMirrored
@@ -148,7 +148,7 @@ func ofKind(kind string, given []kctlmsg.MirrorNote) (notes []Note) {
 	return notes
 }
 
-// LastLagText tells the last known lag of a mirror whose source does not answer.
+// LastLagText describes the last known lag of a mirror whose source does not respond.
 func LastLagText(l kctlmsg.LastLag) string {
 	text := humanize.Count(l.Records, "record") + " behind when the source last responded"
 	if l.AgeMs >= 0 {

@@ -10,18 +10,19 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Commands about topics add a note when a mirror makes a topic read-only, or will undo their
-// change. The note is optional: asking for it must not make a command fail or wait long, neither on
-// Apache Kafka nor without the permission to ask.
+// Topic commands add a note when a mirror makes a topic read-only, or will undo their change. The
+// note is optional: fetching its data must not make a command fail or wait long, neither on Apache
+// Kafka nor without the necessary permission.
 
-// ReadOnlyTopic is a topic that a mirror keeps read-only.
+// ReadOnlyTopic is a mirror topic that does not accept writes from clients.
 type ReadOnlyTopic struct {
 	Mirror   string `json:"name"`
 	State    string `json:"state"`
 	settings mirror.Settings
 }
 
-// ReadOnlyTopics returns the read-only topics by name, or none if the cluster does not tell.
+// ReadOnlyTopics returns the read-only mirror topics by name, or none if the cluster does not
+// report them.
 func ReadOnlyTopics(ctx context.Context, c ops.Client) map[string]ReadOnlyTopic {
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
@@ -42,7 +43,7 @@ func ReadOnlyTopics(ctx context.Context, c ops.Client) map[string]ReadOnlyTopic 
 	return mirrored
 }
 
-// WarnOfOverwrites names the changes of topic settings that a mirror will undo.
+// WarnOfOverwrites warns of the changes to topic settings that a mirror will undo.
 func WarnOfOverwrites(ctx context.Context, c ops.Client, changes []ops.Alteration) {
 	var mirrored map[string]ReadOnlyTopic
 	asked := false
@@ -61,7 +62,7 @@ func WarnOfOverwrites(ctx context.Context, c ops.Client, changes []ops.Alteratio
 	}
 }
 
-// WarnOfRecreatedTopics names the topics that a mirror will create again after their deletion.
+// WarnOfRecreatedTopics warns of the topics that a mirror will recreate after their deletion.
 func WarnOfRecreatedTopics(ctx context.Context, c ops.Client, topics []string) {
 	mirrored := ReadOnlyTopics(ctx, c)
 	for _, name := range topics {

@@ -16,12 +16,12 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A cut-over and a failover run in the brokers. The operations here start one and follow the
-// status, and report success only when every topic takes writes.
+// A cutover and a failover run in the brokers. The operations in this file start one and poll the
+// status, and report success only when every topic is writable.
 
 const (
 	pollInterval = 100 * time.Millisecond
-	// maxStaleness is how long a broker may show a topic's state from before the request.
+	// maxStaleness is how long a broker may still show a topic's state from before the request.
 	maxStaleness = 2 * time.Second
 )
 
@@ -69,8 +69,8 @@ func (c Client) follow(ctx context.Context, request func() kctlmsg.MirrorsReques
 	}
 }
 
-// isRetriable reports whether a request that failed should be repeated. That holds for every error
-// but a broker's refusal.
+// isRetriable reports whether a failed request should be repeated. That holds for every error
+// except a rejection by a broker.
 func isRetriable(err error) bool {
 	f, ok := errors.AsType[*operr.Error](err)
 	if ok {
@@ -79,25 +79,25 @@ func isRetriable(err error) bool {
 	return !operr.IsDenied(err)
 }
 
-// EndResult is the outcome of a cut-over or a failover.
+// EndResult is the outcome of a cutover or a failover.
 type EndResult struct {
 	kctlmsg.ChangeMirrorResponse
 	Mirror   kctlmsg.Mirror // the last status
-	Writable []string       // the topics of the request that take writes now
+	Writable []string       // the topics of the request that are writable now
 }
 
-// EndMirroring starts the cut-over or failover of q, and waits until its topics take writes. progress gets
-// each status meanwhile.
+// EndMirroring starts the cutover or failover of q, and waits until its topics are writable.
+// progress receives each status meanwhile.
 func (c Client) EndMirroring(ctx context.Context, q kctlmsg.ChangeMirrorRequest, progress func(kctlmsg.Mirror),
 ) (e EndResult, err error) {
 	_, err = ops.Runner{}.Run(ctx, c.EndChange(q, &e, progress))
 	return e, err
 }
 
-// EndChange is EndMirroring as a change, which fills in e.
+// EndChange returns EndMirroring as a change, which fills in e.
 func (c Client) EndChange(q kctlmsg.ChangeMirrorRequest, e *EndResult, progress func(kctlmsg.Mirror)) ops.Change {
-	// The brokers give up at q's timeout. After the last check they still have to open the
-	// partitions.
+	// The brokers abandon the cutover at q's timeout. After the last check they still have to make
+	// the partitions writable.
 	limit := time.Duration(q.TimeoutMs)*time.Millisecond + max(c.Timeout, 30*time.Second)
 	ch := ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
@@ -126,7 +126,7 @@ func (c Client) awaitEnd(ctx context.Context, q kctlmsg.ChangeMirrorRequest, e *
 		return watch.update(m, c.Now())
 	})
 	e.Writable = watch.writable
-	if watch.failed && !watch.failover { // it would wait in vain
+	if watch.failed && !watch.failover { // the cutover could never complete
 		q.Action = kctlmsg.MirrorCancel
 		_, cancelErr := c.Change(ctx, q)
 		return operr.Join(err, cancelErr)
@@ -141,15 +141,15 @@ func (c Client) awaitEnd(ctx context.Context, q kctlmsg.ChangeMirrorRequest, e *
 	return err
 }
 
-// endWatch decides from successive statuses whether the copy of some topics has ended.
+// endWatch determines from successive statuses whether the mirroring of some topics has ended.
 type endWatch struct {
 	failover bool
 	topics   []string // those that the request has changed
 	// named matches the topics to wait for. It also covers the topics that an earlier, interrupted
-	// request has left STOPPING, and those that have joined a cut-over since.
+	// request has left STOPPING, and those that have joined a cutover since.
 	named    mirror.Filter
-	resumed  time.Time // since when some topic is being copied again; zero: none is
-	writable []string  // the named topics that take writes
+	resumed  time.Time // since when some topic is being mirrored again; zero: none is
+	writable []string  // the named topics that are writable
 	failed   bool      // a topic has failed meanwhile
 }
 
@@ -165,7 +165,7 @@ func (e *endWatch) update(m kctlmsg.Mirror, now time.Time) (done bool, err error
 	}
 	_, hides := states[kctlmsg.HiddenName]
 	i := slices.IndexFunc(e.topics, func(t string) bool {
-		certain := hides && e.failover && states[t] == "" // a failover is never given up
+		certain := hides && e.failover && states[t] == "" // a failover is never abandoned
 		return states[t] != kctlmsg.StateStopped && states[t] != kctlmsg.StateStopping && !certain
 	})
 	switch {
@@ -221,8 +221,8 @@ func ExactPatterns(topics []string) (patterns []string) {
 }
 
 // CaughtUp reports whether a mirror is at most maxLag records behind. An error means that waiting
-// longer would not help. A poll of the source from before the caller began to wait causes no error,
-// because the user may have removed the cause since.
+// longer would not help. A problem that a poll of the source found before the caller began to wait
+// causes no error, because the user may have fixed it since.
 func CaughtUp(m kctlmsg.Mirror, maxLag int64, waited time.Duration) (bool, error) {
 	obstacles := mirror.Obstacles(m, maxLag)
 	for _, o := range obstacles {

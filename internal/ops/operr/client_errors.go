@@ -19,7 +19,8 @@ const (
 	fieldTooLongText = "request has a field too long to encode"
 )
 
-// Reword replaces the error phrases of Go and franz-go in a text by plain words.
+// Reword replaces the error phrases of Go and franz-go in a text with wording that users
+// understand.
 func Reword(text string) string {
 	return strings.NewReplacer(
 		noControllerText, "the cluster has no controller",
@@ -39,7 +40,8 @@ func Reword(text string) string {
 	).Replace(text)
 }
 
-// IsUnsupported reports whether a broker lacks a request: it is Apache FromCode, or too old.
+// IsUnsupported reports whether a broker does not support a request, because it is Apache FromCode or
+// too old.
 func IsUnsupported(err error) bool {
 	return err != nil && (errors.Is(err, kerr.UnsupportedVersion) ||
 		strings.Contains(err.Error(), brokerTooOldText) || strings.Contains(err.Error(), unknownKeyText))
@@ -52,8 +54,8 @@ func IsTooLong(err error) bool {
 
 var errorCode = lazyregexp.New(`\b[A-Z][A-Z_]+( \(-?\d+\))?: `)
 
-// WithoutCodes is Reword for a page. It also removes the names of FromCode's error codes, and keeps the
-// descriptions that follow them.
+// WithoutCodes is Reword for the console. It also removes the names of FromCode's error codes, and
+// keeps the descriptions that follow them.
 func WithoutCodes(text string) string {
 	return errorCode().ReplaceAllStringFunc(Reword(text), func(match string) string {
 		name := match[:strings.IndexAny(match, " :")]

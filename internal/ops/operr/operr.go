@@ -1,5 +1,8 @@
-// Package operr describes why an operation failed. kctl turns a fault into an exit status and the
-// console into an HTTP status, so the operations need to know neither.
+// Package operr classifies and formats the errors of operations. An Error has a Kind, which kctl
+// maps to an exit status and the console to an HTTP status, so the operations need to know neither.
+//
+// FromCode converts the error code of a FromCode response, Wrap adds a subject to an error, and Join
+// and ForEach combine the errors of several items. Text formats an error for the user.
 package operr
 
 import (
@@ -11,10 +14,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// Kind classifies a fault. With the zero value, the cause decides.
+// Kind classifies an error. With the zero value, the wrapped error determines the kind.
 type Kind int8
 
-// The kinds of faults.
+// The kinds of errors.
 const (
 	Invalid      Kind = iota + 1 // the input is wrong
 	NotFound                     // what the input names does not exist
@@ -23,7 +26,8 @@ const (
 	Precondition                 // something else has to be done first
 )
 
-// Error is a fault with its kind. Advice is one line for a user of kctl, and may be empty.
+// Error is an error with a Kind. Advice is a one-line suggestion for a user of kctl, and may be
+// empty.
 type Error struct {
 	Kind   Kind
 	Text   string
@@ -43,7 +47,7 @@ func (f *Error) Error() string {
 
 func (f *Error) Unwrap() error { return f.Err }
 
-// Invalidf is an error in the input.
+// Invalidf returns an error of the kind Invalid.
 func Invalidf(format string, args ...any) error {
 	return &Error{Kind: Invalid, Text: fmt.Sprintf(format, args...)}
 }
@@ -64,7 +68,8 @@ func IsNoController(err error) bool {
 	return err != nil && strings.Contains(err.Error(), noControllerText)
 }
 
-// Text is the error with FromCode's name and number in it: UNKNOWN_TOPIC_OR_PARTITION (3).
+// Text formats an error for the user, with the name and number of its FromCode error code:
+// UNKNOWN_TOPIC_OR_PARTITION (3).
 func Text(err error) string {
 	text := Reword(err.Error())
 	k, ok := errors.AsType[*kerr.Error](err)
@@ -88,7 +93,7 @@ func (b *BrokerError) Error() string { return b.code.Message + ": " + b.Message 
 
 func (b *BrokerError) Unwrap() error { return b.code }
 
-// FromCode is the error of a response's code and message, nil for code 0.
+// FromCode returns the error for a response's error code and message, or nil for code 0.
 func FromCode(code int16, message *string) error {
 	if message == nil {
 		return kerr.ErrorForCode(code)
@@ -104,7 +109,7 @@ func WithMessage(err error, message string) error {
 	return err
 }
 
-// ErrNoResult is the outcome of an item that a response leaves out.
+// ErrNoResult is the outcome of an item that is missing from a response.
 var ErrNoResult = errors.New("the broker's response has no result for this item")
 
 // ItemError returns the outcome for one item of a request, such as a topic. An item that is missing from
@@ -124,7 +129,8 @@ type requestError struct{ error }
 
 func (e requestError) Unwrap() error { return e.error }
 
-// mergeRequestErrors keeps one error of all that are Wrap items of the same failed request.
+// mergeRequestErrors merges the errors of items that belong to the same failed request into one
+// error, which counts the others.
 func mergeRequestErrors(errs MultiError) (out MultiError) {
 	type folded struct {
 		*Error
@@ -152,8 +158,8 @@ func mergeRequestErrors(errs MultiError) (out MultiError) {
 	return out
 }
 
-// MultiError is two or more independent errors. The first decides the kind. It does not unwrap, so
-// that a caller who tolerates one cause does not overlook the others.
+// MultiError holds two or more independent errors, of which the first determines the kind. It does
+// not unwrap, so that a caller who tolerates one cause does not overlook the others.
 type MultiError []error
 
 func (s *MultiError) Error() string {
@@ -170,8 +176,9 @@ func (s *MultiError) First() error { return (*s)[0] }
 // Join combines the errors that are not nil.
 func Join(errs ...error) error { return ForEach(errs, func(err error) error { return err }) }
 
-// ForEach calls do for every element and combines the errors, so that one failure, such as a missing
-// topic, does not hide the others. The failure of a whole request (see ItemError) is told once.
+// ForEach calls do for every element and combines the errors, so that one failure, such as a
+// missing topic, does not hide the others. The failure of a whole request (see ItemError) is
+// reported once.
 func ForEach[T any](things []T, do func(T) error) error {
 	var errs MultiError
 	for _, t := range things {
@@ -185,10 +192,11 @@ func ForEach[T any](things []T, do func(T) error) error {
 	return &errs
 }
 
-// ErrDenied matches a refusal that has no FromCode code, such as that of an OAuth issuer.
+// ErrDenied matches an authentication or authorization failure that has no FromCode error code, such
+// as one from an OAuth issuer.
 var ErrDenied = errors.New("denied")
 
-// IsDenied reports whether err is a refused login or a missing permission.
+// IsDenied reports whether err is an authentication failure or a missing permission.
 func IsDenied(err error) bool {
 	k, ok := errors.AsType[*kerr.Error](err)
 	denials := []*kerr.Error{

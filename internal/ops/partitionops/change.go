@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/ops/health"
 )
 
-// PlanExact plans the moves that give partitions exactly the named replicas.
+// PlanExact plans the reassignments that give partitions exactly the named replicas.
 func PlanExact(ctx context.Context, c ops.Client, want ReassignmentSpec) (plan Plan, _ error) {
 	rows, err := CheckPlan(ctx, c, want)
 	if err != nil {
@@ -25,8 +25,9 @@ func PlanExact(ctx context.Context, c ops.Client, want ReassignmentSpec) (plan P
 	return plan, nil
 }
 
-// Change starts the moves of a plan, and keeps their statuses up to date. Fewer replicas are a
-// loss. The step wait sees the moves end; nil stands for WaitForReassignments.
+// Change returns the change that starts the reassignments of a plan, and keeps their statuses up to
+// date. A lower replication factor counts as a loss. The step wait waits for the reassignments to
+// end; nil stands for WaitForReassignments.
 func (p Plan) Change(c ops.Client, throttle int64, wait ops.Step) ops.Change {
 	if len(p.Reassignments)+len(p.DirMoves) == 0 {
 		return ops.Change{}
@@ -52,8 +53,8 @@ func (p Plan) Change(c ops.Client, throttle int64, wait ops.Step) ops.Change {
 	return ch
 }
 
-// checkMinimumFactor returns the error that the brokers would return for the first move that leaves
-// too few replicas. A reassignment request has no dry run.
+// checkMinimumFactor returns the error that the brokers would return for the first reassignment
+// that leaves too few replicas. A reassignment request has no dry run.
 func checkMinimumFactor(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) error {
 	reassignments = slices.DeleteFunc(slices.Clone(reassignments), func(m PartitionReassignment) bool { return len(m.To) >= len(m.From) })
 	var topics []string
@@ -62,14 +63,14 @@ func checkMinimumFactor(ctx context.Context, c ops.Client, reassignments []Parti
 	}
 	minimums, err := c.TopicValues(ctx, config.MinReplicationFactor, slices.Compact(topics)...)
 	for _, m := range reassignments {
-		minimum, _ := strconv.Atoi(minimums[m.Topic]) // 0 if the brokers do not tell
+		minimum, _ := strconv.Atoi(minimums[m.Topic]) // 0 if the brokers do not report it
 		err = cmp.Or(err, ops.PolicyViolation(controller.CheckFactorReduction(m.Topic, len(m.From), len(m.To), minimum)))
 	}
 	return err
 }
 
-// lostReplicas describes the moves that leave fewer replicas, and returns the first such topic.
-// The partitions of a topic that shrink alike share a line.
+// lostReplicas describes the reassignments that reduce the replication factor, and returns the
+// first such topic. The partitions of a topic that have the same old and new factor share a line.
 func lostReplicas(reassignments []PartitionReassignment) (lines []string, first string) {
 	type shrink struct {
 		topic    string
@@ -103,8 +104,9 @@ func lostReplicas(reassignments []PartitionReassignment) (lines []string, first 
 	return lines, first
 }
 
-// Cancellation returns the running moves of some partitions, and the change that cancels them. The
-// partitions must exist, or a mistyped name would seem not to be moving.
+// Cancellation returns the running reassignments of some partitions, and the change that cancels
+// them. The partitions must exist, because a mistyped name would otherwise look like a partition
+// without a reassignment.
 func Cancellation(ctx context.Context, c ops.Client, only map[string][]int32) ([]PartitionReassignment, ops.Change, error) {
 	if _, err := ChosenPartitions(ctx, c, only); err != nil {
 		return nil, ops.Change{}, err

@@ -36,9 +36,9 @@ func LiveBrokers(ctx context.Context, c ops.Client) ([]placement.Broker, error) 
 
 type dirsByBroker map[int32]*kmsg.DescribeLogDirsResponse
 
-// readLayout describes the cluster to the planner, as it will be when the running moves have ended.
-// It uses Kafka's requests. Karst also supplies the partitions' traffic and the brokers that are
-// down. dirs gets the log directories of the brokers that have several.
+// readLayout describes the cluster to the planner, as it will be when the running reassignments
+// have ended. It uses Kafka's requests. Karst also supplies the partitions' traffic and the brokers
+// that are down. dirs receives the log directories of the brokers that have several.
 func readLayout(ctx context.Context, c ops.Client, dirs dirsByBroker,
 ) (rows []PartitionRow, r placement.Request, err error) {
 	if r.Brokers, err = LiveBrokers(ctx, c); err != nil {
@@ -68,7 +68,7 @@ func readLayout(ctx context.Context, c ops.Client, dirs dirsByBroker,
 	return rows, r, nil
 }
 
-// readSizes fills in the disks and the sizes of the leaders' logs, for the brokers that answer. It
+// readSizes fills in the disks and the sizes of the leaders' logs, for the brokers that respond. It
 // does not use kadm, which would build a map entry for every replica.
 func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r placement.Request, dirs dirsByBroker) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
@@ -103,7 +103,7 @@ func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r placeme
 	return err
 }
 
-// replicaSizes returns the sizes of the replicas of some partitions, as far as brokers answer.
+// replicaSizes returns the sizes of the replicas of some partitions, on the brokers that respond.
 func replicaSizes(ctx context.Context, c ops.Client, of kadm.TopicsSet) map[PartitionReplica]int64 {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
@@ -121,8 +121,9 @@ func replicaSizes(ctx context.Context, c ops.Client, of kadm.TopicsSet) map[Part
 	return sizes
 }
 
-// BytesLeft is how many bytes the new replicas of running moves still lack. A replica that cannot
-// be measured counts as empty. known is false if no replica that is copied from can be measured.
+// BytesLeft returns how many bytes the new replicas of running reassignments still have to fetch. A
+// replica that cannot be measured counts as empty. known is false if no source replica can be
+// measured.
 func BytesLeft(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) (left int64, known bool) {
 	running := kadm.TopicsSet{}
 	for _, m := range reassignments {

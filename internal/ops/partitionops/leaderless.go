@@ -15,11 +15,12 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// waiting is the status of a move that cannot go on, because its partition has no leader.
+// waiting is the status of a reassignment that cannot proceed, because its partition has no leader.
 const waiting = "waiting"
 
-// MarkLeaderless warns of the moves that have no leader to copy from, and changes their status
-// unless they are only planned. The controller accepts such a move, as Kafka's does.
+// MarkLeaderless warns of the reassignments that have no leader to replicate from, and changes
+// their status unless they are only planned. The controller accepts such a reassignment, as Kafka's
+// does.
 func MarkLeaderless(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) {
 	topics, err := c.Topics(ctx, nil, true)
 	if err != nil {
@@ -56,8 +57,8 @@ func withoutLeader(stalled []PartitionReassignment) string {
 
 var errCatchingUp = errors.New("replicas are not in sync yet")
 
-// NotServing returns the partitions that lack a replica in sync or whose leader does not answer a
-// client, and the reason for one of them. A partition that was deleted is not among them.
+// NotServing returns the partitions that have an out-of-sync replica or whose leader does not
+// respond to a client, and the reason for one of them. Deleted partitions are not included.
 func NotServing(ctx context.Context, c ops.Client, of []ops.TopicPartition) (rest []ops.TopicPartition, why error) {
 	for _, some := range ops.Chunks(of, func(tp ops.TopicPartition) int { return len(tp.Topic) }) {
 		more, err := notServing(ctx, c, some)
@@ -86,7 +87,7 @@ func notServing(ctx context.Context, c ops.Client, of []ops.TopicPartition) (res
 	responses := map[ops.TopicPartition]error{}
 	for _, shard := range c.Kafka.RequestSharded(ctx, req) {
 		if shard.Err != nil {
-			continue // its partitions stay without an answer
+			continue // its partitions are left without a response
 		}
 		for _, t := range shard.Resp.(*kmsg.ListOffsetsResponse).Topics {
 			for _, p := range t.Partitions {

@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// DirMove is a replica that goes to another log directory of its broker.
+// DirMove is the move of a replica to another log directory of its broker.
 type DirMove struct {
 	PartitionReplica
 	To      string
@@ -26,7 +26,7 @@ type DirMove struct {
 	Running bool // it had begun before the plan was made
 }
 
-// DescribeDirMoves says how much the moves copy.
+// DescribeDirMoves describes how much data the moves copy.
 func DescribeDirMoves(moves []DirMove) string {
 	var bytes int64
 	for _, m := range moves {
@@ -36,8 +36,9 @@ func DescribeDirMoves(moves []DirMove) string {
 		humanize.Size(bytes))
 }
 
-// planDirMoves evens out the disks of a broker with the replicas that stay on it. While such moves
-// run there it returns only those, because the free space does not show their outcome yet.
+// planDirMoves balances the disks of a broker by moving the replicas that stay on it. While such
+// moves are running on the broker it returns only those, because the free space does not reflect
+// their outcome yet.
 func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.DescribeLogDirsResponse,
 	moves []PartitionReassignment,
 ) (out []DirMove) {
@@ -79,23 +80,24 @@ func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.D
 	return out
 }
 
-// start starts all moves of the plan. The throttle is for those between brokers.
+// start starts all reassignments and directory moves of the plan. The throttle applies only to the
+// reassignments.
 func (p Plan) start(ctx context.Context, c ops.Client, throttle int64) (err error) {
 	if len(p.Reassignments) > 0 {
 		err = StartThrottled(ctx, c, p.Reassignments, throttle)
 	}
 	for _, m := range p.DirMoves {
-		if err == nil && !m.Running { // a second request would begin the copy anew
+		if err == nil && !m.Running { // a second request would restart the move
 			err = operr.Wrap(m.String(), StartDirMove(ctx, c, m.PartitionReplica, m.To))
 		}
 	}
 	return err
 }
 
-// WaitForDirMoves waits until each replica is in its new directory. A broker gives a move up after
-// an error, and forgets it in a restart.
+// WaitForDirMoves waits until each replica is in its new directory. A broker abandons a move after
+// an error or a restart.
 func WaitForDirMoves(ctx context.Context, c ops.Client, moves []DirMove) error {
-	stopped := map[PartitionReplica]bool{} // one look proves nothing: directories are described one by one
+	stopped := map[PartitionReplica]bool{} // one poll is inconclusive: directories are described one by one
 	for left := slices.Clone(moves); len(left) > 0; {
 		if !timeutil.Sleep(ctx.Done(), time.Second/2) {
 			if errors.Is(ctx.Err(), context.Canceled) {
@@ -127,7 +129,7 @@ func WaitForDirMoves(ctx context.Context, c ops.Client, moves []DirMove) error {
 // ReplicaDir is a replica's current log directory and, during a move, its future one.
 type ReplicaDir struct{ Now, Next string }
 
-// ReplicaDirs finds the directories of the replicas on the brokers that answer.
+// ReplicaDirs finds the directories of the replicas on the brokers that respond.
 func ReplicaDirs(ctx context.Context, c ops.Client) map[PartitionReplica]ReplicaDir {
 	out := map[PartitionReplica]ReplicaDir{}
 	all, _ := c.Admin.DescribeAllLogDirs(ctx, nil)
@@ -148,7 +150,7 @@ func ReplicaDirs(ctx context.Context, c ops.Client) map[PartitionReplica]Replica
 	return out
 }
 
-// StartDirMove asks one broker to take one replica to another of its directories.
+// StartDirMove asks one broker to move one replica to another of its log directories.
 func StartDirMove(ctx context.Context, c ops.Client, r PartitionReplica, dir string) error {
 	req := kmsg.NewPtrAlterReplicaLogDirsRequest()
 	req.Dirs = []kmsg.AlterReplicaLogDirsRequestDir{{

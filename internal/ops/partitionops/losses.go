@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Loss is a loss of records, with the broker that tells of it.
+// Loss is a report of lost records, with the broker that reports it.
 type Loss struct {
 	kctlmsg.LostRecords
 	Broker    int32
@@ -39,14 +39,15 @@ func Losses(ctx context.Context, c ops.Client, cluster health.Cluster, only map[
 			}
 		}
 	}
-	if len(all) == 0 && len(only) > 0 { // a loss can outlive its topic, but this may be a slip
+	if len(all) == 0 && len(only) > 0 { // a loss can belong to a deleted topic, but the name may also be a typo
 		_, err := ChosenPartitions(ctx, c, only)
 		return nil, err
 	}
 	return all, nil
 }
 
-// Dismissal makes the brokers forget exactly the given losses, and sets their Dismissed.
+// Dismissal returns the change that removes exactly the given loss reports from the brokers, and
+// sets their Dismissed field.
 func Dismissal(c ops.Client, losses []Loss) ops.Change {
 	if len(losses) == 0 {
 		return ops.Change{}

@@ -1,4 +1,8 @@
-// Package partitionops lists partitions, elects leaders, and plans, starts and throttles moves.
+// Package partitionops lists partitions, elects leaders, and manages reassignments and moves
+// between log directories.
+//
+// PlanExact, PlanReassign and PlanRebalance compute a Plan in the client, and Plan.Change starts it
+// with an optional throttle. ProgressMeter measures the running reassignments.
 package partitionops
 
 import (
@@ -25,18 +29,21 @@ type PartitionRow struct {
 
 func (p PartitionRow) Preferred() bool { return len(p.Replicas) > 0 && p.Leader == p.Replicas[0] }
 
-// UnderReplicated follows the rule of metadata.Partition: replicas that a move adds do not count.
+// UnderReplicated follows the rule of metadata.Partition: replicas that a reassignment is adding do
+// not count.
 func (p PartitionRow) UnderReplicated() bool { return len(p.ISR) < len(p.Origin()) }
 
 func (p PartitionRow) Reassigning() bool { return len(p.Adding)+len(p.Removing) > 0 }
 
-// Origin and Target return the replicas before and after a running move. Replicas holds both.
+// Origin and Target return the replicas before and after a running reassignment. Replicas holds
+// both.
 func (p PartitionRow) Origin() []int32 { return Without(p.Replicas, p.Adding) }
 
 func (p PartitionRow) Target() []int32 { return Without(p.Replicas, p.Removing) }
 
-// PartitionRows lists the partitions of topics, all when none are named, with the reassignments that run. It asks for those
-// first: in the other order, a move that ends in between would leave its old and new replicas looking permanent.
+// PartitionRows lists the partitions of the named topics, or of all topics, with their running
+// reassignments. It fetches the reassignments first: in the other order, one that ends in between
+// would leave its old and new replicas looking permanent.
 func PartitionRows(ctx context.Context, c ops.Client, names []string, internal bool) ([]PartitionRow, error) {
 	moving, err := listUnlessQuorumLost(ctx, c)
 	if err != nil {
@@ -129,7 +136,8 @@ func ListReassignments(ctx context.Context,
 	return out, nil
 }
 
-// ElectLeaders returns the outcome for each partition; an empty set means all. kadm would drop a refusal of the whole request.
+// ElectLeaders returns the outcome for each partition; an empty set means all. It does not use
+// kadm, which would drop an error of the whole request.
 func ElectLeaders(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow,
 	set kadm.TopicsSet,
 ) (map[ops.TopicPartition]error, error) {
@@ -167,12 +175,12 @@ func electLeaders(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow, s
 	return results, operr.FromCode(resp.ErrorCode, nil)
 }
 
-// ElectionNotNeeded returns the test for partitions that an election would leave as they are.
+// ElectionNotNeeded returns a predicate for the partitions that an election would leave unchanged.
 func ElectionNotNeeded(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow) func(PartitionRow) bool {
 	if how == kadm.ElectPreferredReplica {
 		return PartitionRow.Preferred
 	}
-	cluster, _ := c.Optionally().Survey(ctx) // Kafka has no such survey, and replaces no leader
+	cluster, _ := c.Optionally().Survey(ctx) // empty with Kafka, which never replaces a live leader
 	return func(p PartitionRow) bool {
 		return p.Leader >= 0 && (len(p.ISR) > 1 || len(p.Replicas) == 1 || cluster.Nodes[p.Leader].OfflineReplicas == 0)
 	}

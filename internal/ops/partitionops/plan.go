@@ -15,27 +15,27 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// PartitionReassignment is a partition whose replicas change.
+// PartitionReassignment is the change of one partition's replica set.
 type PartitionReassignment struct {
 	ops.TopicPartition
 	From, To []int32
 	Status   string
 }
 
-// AddedBrokers returns the brokers that must copy the partition.
+// AddedBrokers returns the brokers that get a new replica of the partition.
 func (m PartitionReassignment) AddedBrokers() []int32 { return Without(m.To, m.From) }
 
-// Plan has the moves of a plan. They include the moves that are running already, so that a repeated
-// command waits for those too. The plan's totals assume that the running moves have ended.
+// Plan holds planned reassignments. They include those that are already running, so that a repeated
+// command waits for those too. The plan's totals assume that the running reassignments have ended.
 type Plan struct {
 	Reassignments []PartitionReassignment
-	Running       int // how many of the moves are running already
-	Replaced      int // how many replace a running move that has another target
+	Running       int // how many of the reassignments are already running
+	Replaced      int // how many replace a running reassignment that has another target
 	kctlmsg.RebalancePlan
 	DirMoves []DirMove // only in a rebalance; the totals do not count them
 }
 
-// PlanRebalance plans to even out the whole cluster.
+// PlanRebalance plans to balance the whole cluster.
 func PlanRebalance(ctx context.Context, c ops.Client) (Plan, error) {
 	dirs := dirsByBroker{}
 	rows, r, err := readLayout(ctx, c, dirs)
@@ -50,7 +50,7 @@ func PlanRebalance(ctx context.Context, c ops.Client) (Plan, error) {
 			c.Warn("broker %d is down or draining, so it keeps its current replicas and is assigned no new ones", b.ID)
 		}
 	}
-	for i, row := range rows { // without a broker's rack, a move might put two replicas into it
+	for i, row := range rows { // if a broker's rack is unknown, two replicas might end up in it
 		r.Partitions[i].Fixed = row.Leader < 0 ||
 			slices.ContainsFunc(row.Replicas, func(id int32) bool { return !listed[id] })
 	}
@@ -63,18 +63,18 @@ func PlanRebalance(ctx context.Context, c ops.Client) (Plan, error) {
 	return plan, err
 }
 
-// Placement says where the replicas of some partitions may be.
+// Placement constrains where the replicas of some partitions may be.
 type Placement struct {
 	Only map[string][]int32 // as for ChosenPartitions
 	// To lists the brokers to spread the replicas over. If it is empty, replicas stay wherever they
 	// can.
 	To       []int32
 	AwayFrom []int32
-	Factor   int // 0: as many replicas as each has
+	Factor   int // 0: keep each partition's replication factor
 }
 
-// PlanReassign plans the moves that give partitions the wanted placement. The plan also moves their
-// replicas off brokers that are down.
+// PlanReassign plans the reassignments that give partitions the wanted placement. The plan also
+// moves their replicas off brokers that are down.
 func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, error) {
 	rows, r, err := readLayout(ctx, c, dirsByBroker{})
 	if err != nil {
@@ -120,8 +120,8 @@ func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, erro
 	return makePlan(rows, r, func(i int) bool { return !r.Partitions[i].Fixed })
 }
 
-// makePlan runs the planner and converts its result into moves. The rows must be in the order of
-// the request's partitions.
+// makePlan runs the planner and converts its result into reassignments. The rows must be in the
+// order of the request's partitions.
 func makePlan(rows []PartitionRow, r placement.Request, chosen func(row int) bool) (Plan, error) {
 	planned, err := placement.NewPlan(r)
 	if _, ok := errors.AsType[*placement.TooFewBrokersError](err); ok {
@@ -151,8 +151,8 @@ func makePlan(rows []PartitionRow, r placement.Request, chosen func(row int) boo
 	return plan, nil
 }
 
-// AppendReassignment adds a move unless the partition already has the target replicas. A move that is still
-// running is added, so that a repeated command waits for it.
+// AppendReassignment adds a reassignment unless the partition already has the target replicas. One
+// that is still running is added, so that a repeated command waits for it.
 func AppendReassignment(reassignments []PartitionReassignment, r PartitionRow, to []int32) []PartitionReassignment {
 	if !r.Reassigning() && slices.Equal(to, r.Replicas) {
 		return reassignments
@@ -160,7 +160,7 @@ func AppendReassignment(reassignments []PartitionReassignment, r PartitionRow, t
 	return append(reassignments, PartitionReassignment{r.TopicPartition, r.Origin(), to, "planned"})
 }
 
-// DescribePlan says how much a plan copies, and how long that takes at the given rate.
+// DescribePlan describes how much data a plan copies, and how long that takes at the given rate.
 func DescribePlan(p kctlmsg.RebalancePlan, rate EffectiveThrottle) string {
 	text := fmt.Sprintf("%s to change, %s to copy in %s", humanize.Count(p.Partitions, "partition"),
 		humanize.Size(p.Bytes), humanize.Count(p.Replicas, "replica"))

@@ -17,19 +17,19 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Progress is the state of a running move. A negative number is unknown.
+// Progress is the state of a running reassignment. A negative number is unknown.
 type Progress struct {
 	Bytes, Copied int64 // over all new replicas
 	Rate          int64 // measured, in bytes per second
 	Throttle      int64 // see ThrottleText
 	LeftMs        int64
-	Stalled       string // why the move cannot finish, or empty
+	Stalled       string // why the reassignment cannot finish, or empty
 }
 
-// UnknownProgress is the progress of a move that was not measured.
+// UnknownProgress is the progress of a reassignment that was not measured.
 var UnknownProgress = Progress{Bytes: -1, Copied: -1, Rate: -1, Throttle: -1, LeftMs: -1}
 
-// RateText describes the rate. Until it is measured, the throttle is the best that can be said.
+// RateText describes the rate. Until the rate is measured, it shows the throttle as an upper bound.
 func (p Progress) RateText() string {
 	switch {
 	case p.Rate >= 0:
@@ -40,7 +40,8 @@ func (p Progress) RateText() string {
 	return "unknown"
 }
 
-// conditions has what decides whether moves can proceed, and how fast.
+// conditions holds the cluster state that determines whether reassignments can proceed, and how
+// fast.
 type conditions struct {
 	rows              map[ops.TopicPartition]PartitionRow
 	live              []int32 // nil if unknown
@@ -63,7 +64,7 @@ func readConditions(ctx context.Context, c ops.Client, reassignments []Partition
 	return now
 }
 
-// obstacle says why a move cannot finish, or is empty.
+// obstacle returns the reason why a reassignment cannot finish, or "".
 func (now conditions) obstacle(m PartitionReassignment) string {
 	if r, listed := now.rows[m.TopicPartition]; listed && r.Leader < 0 {
 		return "the partition has no leader to copy from"
@@ -78,12 +79,12 @@ func (now conditions) obstacle(m PartitionReassignment) string {
 	return ""
 }
 
-// warnOfAbsentTargets warns of the moves to brokers that are down. The controller accepts such a move,
-// as Kafka's does.
+// warnOfAbsentTargets warns of reassignments to brokers that are down. The controller accepts such
+// a reassignment, as Kafka's does.
 func warnOfAbsentTargets(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) {
 	live, err := c.Brokers(ctx)
 	if err != nil {
-		return // the move itself reports a cluster that does not answer
+		return // the reassignment itself reports an unreachable cluster
 	}
 	blocked := map[int32]int{}
 	for _, m := range reassignments {
@@ -100,24 +101,26 @@ func warnOfAbsentTargets(ctx context.Context, c ops.Client, reassignments []Part
 const (
 	// MinWindow is the shortest time over which a rate is measured.
 	MinWindow = time.Second
-	// rateWindow is the time over which a rate is averaged, once a move has been observed for so long.
+	// rateWindow is the time over which a rate is averaged, once a reassignment has been observed
+	// for that long.
 	rateWindow = 15 * time.Second
-	// stalledAfter is how long a move may copy nothing before it counts as stalled.
+	// stalledAfter is how long a reassignment may copy nothing before it counts as stalled.
 	stalledAfter = 30 * time.Second
-	// sampleTTL is how long a ProgressMeter keeps the samples of a move that nobody has asked about.
+	// sampleTTL is how long a ProgressMeter keeps the samples of a reassignment that is no longer
+	// measured.
 	sampleTTL = 2 * time.Minute
 	// fetchBytes is the default of replica.fetch.max.bytes.
 	fetchBytes = 1 << 20
 )
 
-// ProgressMeter measures running moves. Brokers report only sizes, so a rate takes two calls of Measure. The
-// zero value is ready, and is safe for concurrent use.
+// ProgressMeter measures running reassignments. Brokers report only sizes, so a rate takes two
+// calls of Measure. The zero value is ready, and is safe for concurrent use.
 type ProgressMeter struct {
 	mu     sync.Mutex
 	tracks map[ops.TopicPartition]*track
 }
 
-// track has the samples of one move at one throttle, the oldest first.
+// track has the samples of one reassignment at one throttle, the oldest first.
 type track struct {
 	to       []int32
 	throttle int64
@@ -130,7 +133,7 @@ type sample struct {
 	copied, left int64
 }
 
-// Measure returns the progress of running moves.
+// Measure returns the progress of running reassignments.
 func (m *ProgressMeter) Measure(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) map[ops.TopicPartition]Progress {
 	if len(reassignments) == 0 {
 		return nil
@@ -139,14 +142,14 @@ func (m *ProgressMeter) Measure(ctx context.Context, c ops.Client, reassignments
 	for _, reassignment := range reassignments {
 		set.Add(reassignment.Topic, reassignment.Partition)
 	}
-	at := time.Now() // a broker that does not answer delays only the result
+	at := time.Now() // an unresponsive broker delays only the result
 	return m.record(reassignments, now, replicaSizes(ctx, c, set), at)
 }
 
 func (m *ProgressMeter) record(reassignments []PartitionReassignment, now conditions, sizes map[PartitionReplica]int64, at time.Time,
 ) map[ops.TopicPartition]Progress {
 	all := map[ops.TopicPartition]Progress{}
-	// The throttled moves of a broker share its throttle, in each direction.
+	// The throttled reassignments of a broker share its throttle, in each direction.
 	type direction struct {
 		broker   int32
 		incoming bool
@@ -198,8 +201,8 @@ func (m *ProgressMeter) record(reassignments []PartitionReassignment, now condit
 	return all
 }
 
-// copiedBytes returns the size of a move's new replicas when they are complete, and their current
-// size.
+// copiedBytes returns the size of a reassignment's new replicas when they are complete, and their
+// current size.
 func copiedBytes(m PartitionReassignment, sizes map[PartitionReplica]int64) (bytes, copied int64) {
 	whole := int64(-1)
 	for _, id := range m.From {
@@ -221,7 +224,8 @@ func copiedBytes(m PartitionReassignment, sizes map[PartitionReplica]int64) (byt
 	return bytes, copied
 }
 
-// trackOf returns the track of a move. It starts a new one if the old samples no longer apply.
+// trackOf returns the track of a reassignment. It starts a new one if the old samples no longer
+// apply.
 func (m *ProgressMeter) trackOf(reassignment PartitionReassignment, p Progress, at time.Time) *track {
 	t := m.tracks[reassignment.TopicPartition]
 	if t != nil && slices.Equal(t.to, reassignment.To) && max(0, t.throttle) == max(0, p.Throttle) &&
@@ -273,7 +277,7 @@ func millisAt(bytes int64, bytesPerSecond float64) int64 {
 	return int64(min(year, 1000*float64(bytes)/bytesPerSecond))
 }
 
-// TotalProgress sums up the progress of moves. Its Throttle is the lowest of theirs.
+// TotalProgress sums up the progress of reassignments. Its Throttle is the lowest of theirs.
 func TotalProgress(reassignments map[ops.TopicPartition]Progress) (sum Progress) {
 	combine := func(a, b, known int64) int64 {
 		if a < 0 || b < 0 {

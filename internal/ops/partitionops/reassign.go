@@ -18,13 +18,14 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// StartReassignments starts reassignments and sets each move's status from the controller's answer.
+// StartReassignments starts reassignments, and sets the status of each from the controller's
+// response.
 func StartReassignments(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) error {
 	return alterReplicas(ctx, c, reassignments, "started", func(m PartitionReassignment) []int32 { return m.To })
 }
 
-// CancelReassignments cancels reassignments, and waits until all brokers show the old replicas.
-// A move that completed first keeps its new replicas and is an error.
+// CancelReassignments cancels reassignments, and waits until all brokers show the old replicas. A
+// reassignment that completed first keeps its new replicas and is an error.
 func CancelReassignments(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) error {
 	err := alterReplicas(ctx, c, reassignments, "cancelled", func(PartitionReassignment) []int32 { return nil })
 	for i, m := range reassignments {
@@ -63,8 +64,8 @@ func alterReplicas(ctx context.Context, c ops.Client, reassignments []PartitionR
 	return operr.Join(errs...)
 }
 
-// WaitForReassignments waits until every move that has not failed has its new replicas, and updates the
-// statuses. It calls progress after each poll.
+// WaitForReassignments waits until every reassignment that has not failed has its new replicas, and
+// updates the statuses. It calls progress after each poll.
 func WaitForReassignments(ctx context.Context, c ops.Client, reassignments []PartitionReassignment, progress func(left int)) error {
 	w := reassignmentWatch{reassignments: reassignments, stopped: map[ops.TopicPartition]time.Time{}}
 	left, lastWarning := len(reassignments), time.Now()
@@ -73,7 +74,7 @@ func WaitForReassignments(ctx context.Context, c ops.Client, reassignments []Par
 		if err == nil {
 			left = w.update(RowsByPartition(rows), time.Now())
 		} else if operr.IsDenied(err) {
-			return err // other errors are retried: a long move outlives controllers and connections
+			return err // other errors are retried: controllers and connections change during a long reassignment
 		}
 		if left == 0 {
 			return operr.Join(append(w.errs, waitForReplicas(ctx, c, reassignments, "done"))...)
@@ -103,16 +104,17 @@ func WaitForReassignments(ctx context.Context, c ops.Client, reassignments []Par
 	}
 }
 
-// reassignmentWatch follows moves to their end. A move that no longer runs is not necessarily done: someone may have cancelled it.
+// reassignmentWatch tracks reassignments until they end. One that is no longer running is not
+// necessarily done: someone may have cancelled it.
 type reassignmentWatch struct {
 	reassignments []PartitionReassignment
-	// stopped is when a move was first seen neither running nor complete. A single poll proves
-	// nothing, since a broker's metadata may be stale.
+	// stopped is when a reassignment was first seen neither running nor complete. A single poll is
+	// inconclusive, since a broker's metadata may be stale.
 	stopped map[ops.TopicPartition]time.Time
 	errs    []error
 }
 
-// update returns the number of moves that have not ended.
+// update returns the number of reassignments that have not ended.
 func (w *reassignmentWatch) update(rows map[ops.TopicPartition]PartitionRow, now time.Time) (left int) {
 	for i := range w.reassignments {
 		m := &w.reassignments[i]
@@ -146,7 +148,8 @@ func (w *reassignmentWatch) update(rows map[ops.TopicPartition]PartitionRow, now
 	return left
 }
 
-// waitForReplicas waits until every broker shows the new replicas of the moves with the given status.
+// waitForReplicas waits until every broker shows the new replicas of the reassignments with the
+// given status.
 func waitForReplicas(ctx context.Context, c ops.Client, reassignments []PartitionReassignment, status string) error {
 	want, topics := map[ops.TopicPartition][]int32{}, map[string]bool{}
 	for _, m := range reassignments {
@@ -169,7 +172,8 @@ func waitForReplicas(ctx context.Context, c ops.Client, reassignments []Partitio
 	})
 }
 
-// RunningReassignments returns the running moves of the given partitions, or of all if only is empty.
+// RunningReassignments returns the running reassignments of the given partitions, or of all if only
+// is empty.
 func RunningReassignments(ctx context.Context, c ops.Client, only map[string][]int32) ([]PartitionReassignment, error) {
 	running, err := ListReassignments(ctx, c)
 	if err != nil {

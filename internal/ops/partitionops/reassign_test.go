@@ -19,7 +19,7 @@ func TestReassignmentCancelledElsewhereIsNotDone(t *testing.T) {
 	old := PartitionRow{Replicas: []int32{1}}
 	moving := PartitionRow{Replicas: []int32{2, 1}, Adding: []int32{2}, Removing: []int32{1}}
 	var got string
-	for _, r := range []PartitionRow{old, moving, old, old} { // the first look is stale
+	for _, r := range []PartitionRow{old, moving, old, old} { // the first poll is stale
 		now = now.Add(ops.FailoverTimeout)
 		left := w.update(map[ops.TopicPartition]PartitionRow{tp: r}, now)
 		got += fmt.Sprintf("%s %d, ", w.reassignments[0].Status, left)
@@ -51,8 +51,8 @@ func TestEstimateUsesTheThrottleThatWillApply(t *testing.T) {
 	}
 }
 
-// TestPlanForAPartitionThatIsBeingReassigned gives a partition that moves from broker 1 to 2 each broker as its
-// target.
+// TestPlanForAPartitionThatIsBeingReassigned uses each broker as the new target of a partition that
+// is being reassigned from broker 1 to 2.
 func TestPlanForAPartitionThatIsBeingReassigned(t *testing.T) {
 	row := PartitionRow{Replicas: []int32{2, 1}, Adding: []int32{2}, Removing: []int32{1}}
 	for to, want := range map[int32]string{

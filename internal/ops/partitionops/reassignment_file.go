@@ -26,7 +26,7 @@ type ReassignmentFileEntry struct {
 type ReassignmentSpec struct {
 	Replicas map[ops.TopicPartition][]int32
 	Dirs     map[PartitionReplica]string
-	// Errors are errors in the file itself. CheckPlan reports them together with its own.
+	// Errors are the errors in the file itself. CheckPlan reports them together with its own.
 	Errors []error
 }
 
@@ -65,8 +65,9 @@ func (f ReassignmentFile) Plan() ReassignmentSpec {
 	return out
 }
 
-// CheckPlan returns the plan's partitions as they are now, or every error in the plan, so that a bad plan moves nothing.
-// A broker that is down still counts as known if it has a replica.
+// CheckPlan returns the current state of the plan's partitions, or every error in the plan, so that
+// an invalid plan reassigns nothing. A broker that is down still counts as known if it has a
+// replica.
 func CheckPlan(ctx context.Context, c ops.Client, plan ReassignmentSpec) ([]PartitionRow, error) {
 	all, err := PartitionRows(ctx, c, nil, true)
 	if err != nil {
@@ -95,13 +96,13 @@ func CheckPlan(ctx context.Context, c ops.Client, plan ReassignmentSpec) ([]Part
 	return rows, operr.Join(errs...)
 }
 
-// PartitionReplica is a replica of a partition.
+// PartitionReplica identifies the replica of a partition on one broker.
 type PartitionReplica struct {
 	ops.TopicPartition
 	Broker int32
 }
 
-// String is the replica as Kafka's tool writes it.
+// String formats the replica as kafka-reassign-partitions does.
 func (r PartitionReplica) String() string {
 	return fmt.Sprintf("%s-%d-%d", r.Topic, r.Partition, r.Broker)
 }

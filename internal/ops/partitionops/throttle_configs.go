@@ -10,8 +10,9 @@ import (
 	"github.com/karstlog/karst/internal/ops"
 )
 
-// A throttle has two halves (KIP-73): brokers have rates, and each topic lists the replicas that
-// they apply to, as partition:broker. Set both before a move starts, or it begins at full speed.
+// A throttle has two parts (KIP-73): brokers have rates, and each topic lists the replicas that
+// they apply to, as partition:broker. Set both before a reassignment starts, or it begins at full
+// speed.
 const (
 	LeaderRate       = "leader.replication.throttled.rate"
 	FollowerRate     = "follower.replication.throttled.rate"
@@ -20,14 +21,14 @@ const (
 	FollowerReplicas = "follower.replication.throttled.replicas"
 )
 
-// Transfer holds the brokers that a moving partition is copied from and to.
+// Transfer holds the source and destination brokers of a partition that is being reassigned.
 type Transfer struct{ From, To []int32 }
 
-// Transfers holds a Copy for each moving partition.
+// Transfers holds a Transfer for each partition that is being reassigned.
 type Transfers map[ops.TopicPartition]Transfer
 
-// Add records the source and destination brokers of moves. Add the running moves first, because a
-// move that replaces a running one keeps that move's sources.
+// Add records the source and destination brokers of reassignments. Add the running ones first,
+// because a reassignment that replaces a running one keeps its sources.
 func (all Transfers) Add(reassignments ...PartitionReassignment) {
 	for _, m := range reassignments {
 		c, moving := all[m.TopicPartition]
@@ -48,9 +49,10 @@ func (all Transfers) Brokers() (ids []int32) {
 	return slices.Compact(ids)
 }
 
-// ThrottledReplicaConfigs returns the config changes that put the moving replicas on their topics' lists of throttled
-// replicas. They replace the lists, as Kafka's tool does. A list that would exceed the size limit of a
-// config value becomes allReplicas, which still delays only the replicas outside the ISR.
+// ThrottledReplicaConfigs returns the config changes that put the source and destination replicas
+// on their topics' lists of throttled replicas. They replace the lists, as Kafka's tool does. A
+// list that would exceed the size limit of a config value becomes allReplicas, which still delays
+// only the replicas outside the ISR.
 func (all Transfers) ThrottledReplicaConfigs() (changes []ops.Alteration) {
 	leaders, followers := map[string][]string{}, map[string][]string{}
 	pairs := func(to map[string][]string, tp ops.TopicPartition, ids []int32) {

@@ -15,8 +15,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// unlimited is the rate that does not throttle, as in Kafka's settings. It also lifts the throttle of
-// a running move, because a move that is repeated without a throttle keeps the one that it has.
+// unlimited is the rate that does not throttle, as in Kafka's settings. It is also used to lift the
+// throttle of a running reassignment, because one that is repeated without a throttle keeps its
+// current one.
 const unlimited = math.MaxInt64
 
 // ThrottleText describes a throttle in bytes per second. 0 is none, and a negative one is unknown.
@@ -30,8 +31,9 @@ func ThrottleText(throttle int64) string {
 	return humanize.Size(throttle) + "/s"
 }
 
-// ThrottleChange returns the running moves that copy data, and the change that gives them another
-// throttle. The throttle 0 removes theirs. The change warns if another rate is in effect afterwards.
+// ThrottleChange returns the running reassignments that copy data, and the change that gives them
+// another throttle. The throttle 0 removes theirs. The change warns if another rate is in effect
+// afterwards.
 func ThrottleChange(ctx context.Context, c ops.Client, throttle int64) ([]PartitionReassignment, ops.Change, error) {
 	reassignments, err := RunningReassignments(ctx, c, nil)
 	reassignments = slices.DeleteFunc(reassignments, func(m PartitionReassignment) bool { return len(m.AddedBrokers()) == 0 })
@@ -69,8 +71,8 @@ func ThrottleResult(reassignments []PartitionReassignment, throttle int64) strin
 	return whose + " was set to " + ThrottleText(throttle)
 }
 
-// throttlesInEffect returns the lowest throttle that applies to each move, as for ThrottleText. own
-// are the throttles that belong to running moves.
+// throttlesInEffect returns the lowest throttle that applies to each reassignment, as for
+// ThrottleText. own are the throttles with which running reassignments were started.
 func throttlesInEffect(ctx context.Context, c ops.Client, reassignments []PartitionReassignment, own []kctlmsg.ReassignmentThrottle,
 	now conditions,
 ) map[ops.TopicPartition]int64 {

@@ -17,7 +17,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// ErrNoThrottle refuses a throttle on Apache Kafka.
+// ErrNoThrottle is returned for a throttled reassignment on Apache Kafka.
 var ErrNoThrottle error = &operr.Error{
 	Kind: operr.Precondition, Text: "nothing was moved: this throttle requires Karst brokers",
 	Advice: "use `kctl kafka-reassign-partitions --execute --throttle` instead, which works on any cluster",
@@ -39,15 +39,15 @@ func ParseThrottle(text string) (int64, error) {
 	return rate, nil
 }
 
-// EffectiveThrottle is the throttle of planned moves, in bytes per second. Brokers apply the lowest throttle of
-// all running moves to every move that has a throttle.
+// EffectiveThrottle is the throttle that planned reassignments will get, in bytes per second.
+// Brokers apply the lowest throttle of all running reassignments to every throttled reassignment.
 type EffectiveThrottle struct {
 	Requested int64 // 0: no throttle
-	Lower     int64 // the lowest throttle of the other moves, if it is below Requested
-	Unknown   bool  // other moves may have a lower throttle
+	Lower     int64 // the lowest throttle of the other reassignments, if it is below Requested
+	Unknown   bool  // other reassignments may have a lower throttle
 }
 
-// EffectiveThrottle is EffectiveThrottleOf for the plan's moves.
+// EffectiveThrottle is EffectiveThrottleOf for the plan's reassignments.
 func (p Plan) EffectiveThrottle(ctx context.Context, c ops.Client, throttle int64) EffectiveThrottle {
 	planned := map[ops.TopicPartition]bool{}
 	for _, m := range p.Reassignments {
@@ -56,8 +56,8 @@ func (p Plan) EffectiveThrottle(ctx context.Context, c ops.Client, throttle int6
 	return EffectiveThrottleOf(ctx, c, throttle, func(m PartitionReassignment) bool { return planned[m.TopicPartition] })
 }
 
-// EffectiveThrottleOf finds out what a throttle comes to beside the running moves. The function own accepts the
-// running moves that will get this throttle in place of theirs.
+// EffectiveThrottleOf combines a requested throttle with those of the running reassignments. The
+// function own selects the running reassignments whose throttle the requested one will replace.
 func EffectiveThrottleOf(ctx context.Context, c ops.Client, throttle int64, own func(PartitionReassignment) bool) EffectiveThrottle {
 	if throttle == 0 {
 		return EffectiveThrottle{}
@@ -87,8 +87,8 @@ func effectiveThrottle(running []PartitionReassignment, throttles []kctlmsg.Reas
 	return rate
 }
 
-// StartThrottled is StartReassignments with a limit on the bytes per second that each broker sends and
-// fetches; 0 is none. The controller takes the throttle off when the moves end.
+// StartThrottled is StartReassignments with a limit on the bytes per second that each broker sends
+// and fetches; 0 means no limit. The controller removes the throttle when the reassignments end.
 func StartThrottled(ctx context.Context, c ops.Client, reassignments []PartitionReassignment, throttle int64) error {
 	if throttle == 0 {
 		return StartReassignments(ctx, c, reassignments)
@@ -100,7 +100,7 @@ func StartThrottled(ctx context.Context, c ops.Client, reassignments []Partition
 	if err != nil {
 		return err
 	}
-	const perRequest = 2000 // a broker must start these moves within kctlmsg.Timeout
+	const perRequest = 2000 // a broker must start this many reassignments within kctlmsg.Timeout
 	var errs []error
 	for part := range slices.Chunk(reassignments, perRequest) {
 		q := kctlmsg.ReassignRequest{Throttle: throttle}
@@ -121,9 +121,9 @@ func StartThrottled(ctx context.Context, c ops.Client, reassignments []Partition
 	return operr.Join(errs...)
 }
 
-// ElectPreferredLeaders elects the preferred leaders of moved partitions, and returns the number of partitions
-// whose preferred leader cannot lead yet. The controller retries those if automatic leader
-// balancing is enabled.
+// ElectPreferredLeaders elects the preferred leaders of reassigned partitions, and returns the
+// number of partitions whose preferred leader cannot lead yet. The controller retries those if
+// automatic leader balancing is enabled.
 func ElectPreferredLeaders(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) (unavailable int, err error) {
 	set := kadm.TopicsSet{}
 	for _, m := range reassignments {

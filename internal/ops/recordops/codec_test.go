@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// The ids 1 to 3 are the examples. The GUID of each schema is its id, and zeros.
+// The ids 1 to 3 are the examples. The GUID of each schema is its id, padded with zeros.
 const (
 	idString = 4 + iota
 	idOptional
@@ -71,7 +71,7 @@ func encoded(t *testing.T, c *Codec, choice SchemaChoice, key, value string) *kg
 
 func long(n int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(n)) }
 
-// A decoded line is written back as the same record, and a decoded null is no tombstone.
+// A decoded line is written back as the same record, and a decoded null is not a tombstone.
 func TestDecodedJSONLinesRoundTrip(t *testing.T) {
 	c, _ := testCodec()
 	check := func(r *kgo.Record, want string) {

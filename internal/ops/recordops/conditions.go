@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/util/timeparse"
 )
 
-// ConditionGrammar says what ParseConditions reads.
+// ConditionGrammar describes the syntax that ParseConditions accepts.
 const ConditionGrammar = `conditions of the form FIELD OP VALUE, joined by "and", where OP is ` +
 	`=, !=, <, <=, >, >= or ~ (contains)`
 
@@ -25,7 +25,8 @@ type Condition struct {
 	constant []byte
 	numeric  bool // the constant is a number without quotes
 
-	// A constant can have several readings: -2h is a time and a duration. The field's value decides.
+	// A constant can have several interpretations: -2h is both a time and a duration. The field's
+	// value determines which applies.
 	time       time.Time
 	timeErr    error // why the constant is not a time
 	isTime     bool  // it is a time, and not just digits, which could be anything
@@ -186,7 +187,8 @@ func (c *Condition) compare(value, text []byte) (order int, ok bool) {
 	if t, ok := parseTime(text); ok {
 		return t.Compare(c.time), c.timeErr == nil
 	}
-	// Protobuf's durations end in s. Other units count only in a range, or seat 1D would equal 24H.
+	// Protobuf's durations end in s. Other units count only in a range comparison, or a seat number
+	// such as 1D would equal 24H.
 	if bytes.HasSuffix(text, []byte("s")) || c.isDuration && c.isRange() {
 		if d, ok := parseDuration(string(text)); ok {
 			return cmp.Compare(d, c.duration), c.isDuration
@@ -243,7 +245,7 @@ func isNumber(text []byte) bool {
 func compareNumbers(a, b string) int {
 	x, errX := strconv.ParseFloat(a, 64)
 	y, errY := strconv.ParseFloat(b, 64)
-	if x != y || x == 0 || errX != nil || errY != nil { // 1e999999999 is not written out
+	if x != y || x == 0 || errX != nil || errY != nil { // avoids expanding a number such as 1e999999999
 		return cmp.Compare(x, y)
 	}
 	exactX, _ := new(big.Rat).SetString(a)

@@ -20,9 +20,9 @@ import (
 	"github.com/karstlog/karst/internal/ops/operr"
 )
 
-// DeadLetter is a record that a share group has written as a dead letter (KIP-1191).
+// DeadLetter is a record that a share group has written to its dead-letter topic (KIP-1191).
 type DeadLetter struct {
-	Topic string // that of the record that failed
+	Topic string // the topic of the record that failed
 
 	record            *kgo.Record
 	partition, offset int64
@@ -30,8 +30,8 @@ type DeadLetter struct {
 	omitted           bool
 }
 
-// AsDeadLetter reports whether a record is a dead letter. One that has failed before has several sets of
-// headers, of which the last counts.
+// AsDeadLetter reports whether a record is a dead-letter record. One that has failed before has
+// several sets of headers, of which the last counts.
 func AsDeadLetter(r *kgo.Record) (l DeadLetter, ok bool) {
 	for _, h := range r.Headers {
 		var err error
@@ -56,12 +56,12 @@ func AsDeadLetter(r *kgo.Record) (l DeadLetter, ok bool) {
 	return l, l.Topic != "" && l.partition >= 0 && l.offset >= 0
 }
 
-// IsDeadLetterHeader reports whether a broker has added a header to a dead letter.
+// IsDeadLetterHeader reports whether a header is one that brokers add to a dead-letter record.
 func IsDeadLetterHeader(h kgo.RecordHeader) bool {
 	return strings.HasPrefix(h.Key, share.DeadLetterHeaderPrefix)
 }
 
-// HasOriginal reports whether the letter holds the record that failed.
+// HasOriginal reports whether the dead-letter record contains a copy of the record that failed.
 func (l DeadLetter) HasOriginal() bool {
 	return l.record.Value != nil || !l.omitted && !isBare(l.record)
 }
@@ -71,17 +71,19 @@ func isBare(r *kgo.Record) bool {
 		!slices.ContainsFunc(r.Headers, func(h kgo.RecordHeader) bool { return !IsDeadLetterHeader(h) })
 }
 
-// ErrNoOriginal says that a letter cannot be completed, however often that is tried.
+// ErrNoOriginal means that the original of a dead-letter record cannot be retrieved, and that
+// retrying will not help.
 var ErrNoOriginal = errors.New("the dead-letter record does not contain a copy of the original record")
 
-// OriginalReader reads the records that the dead letters of one topic stand for.
+// OriginalReader reads the original records in one topic to which dead-letter records refer.
 type OriginalReader struct {
 	ops.Client
 	logs []ops.PartitionLog
-	last []*kgo.Record // the rest of the last fetched batch, which the next letters often need
+	last []*kgo.Record // the rest of the last fetched batch, which the next calls often need
 }
 
-// Complete gives a letter without a copy the key, value and headers of its record.
+// Complete copies the key, value and headers of the original record into a dead-letter record that
+// does not contain them.
 func (o *OriginalReader) Complete(ctx context.Context, l DeadLetter) error {
 	var found *kgo.Record
 	retriable := func(err error) bool { return !errors.As(err, new(*kerr.Error)) || kerr.IsRetriable(err) }
@@ -103,9 +105,9 @@ func (o *OriginalReader) Complete(ctx context.Context, l DeadLetter) error {
 	case isBare(found):
 		why = "is empty"
 	case found.Timestamp.After(r.Timestamp) || r.Key != nil && !bytes.Equal(r.Key, found.Key):
-		// the topic was created anew
+		// the topic may have been recreated
 		why = "may be a different record: it is newer than the dead-letter record, or has a different key"
-	default: // the clones let go of the fetched batch
+	default: // cloning avoids retaining the fetched batch
 		r.Key, r.Value, r.Headers = bytes.Clone(found.Key), bytes.Clone(found.Value), nil
 		for _, h := range slices.Concat(found.Headers, l.own) {
 			r.Headers = append(r.Headers, kgo.RecordHeader{Key: strings.Clone(h.Key), Value: bytes.Clone(h.Value)})
@@ -115,7 +117,8 @@ func (o *OriginalReader) Complete(ctx context.Context, l DeadLetter) error {
 	return fmt.Errorf("%w, and the record at %s %s", ErrNoOriginal, place, why)
 }
 
-// read returns the record at a letter's offset, or nil if the log has none there.
+// read returns the record at the offset to which a dead-letter record refers, or nil if the log has
+// none there.
 func (o *OriginalReader) read(ctx context.Context, l DeadLetter) (_ *kgo.Record, err error) {
 	if r := o.fetched(l); r != nil {
 		return r, nil

@@ -20,12 +20,13 @@ import (
 	"github.com/karstlog/karst/internal/util/memory"
 )
 
-// Codec decodes and encodes records by their schemas. It asks the registry only when a record
-// names one, and is for one goroutine. A nil Codec decodes nothing.
+// Codec decodes and encodes records with their schemas. It queries the registry only when a record
+// names a schema, and is not safe for concurrent use. A nil Codec decodes nothing.
 type Codec struct {
 	// Reserve, if set, reserves the memory that encoding one key or value takes.
 	Reserve func(bytes int) (memory.Reservation, error)
-	// Unframed and UnframedKey, if set, are the messages of the values and keys that name no schema.
+	// Unframed and UnframedKey, if set, are the Protobuf message types of the values and keys that
+	// name no schema.
 	Unframed, UnframedKey *Unframed
 
 	registry *schemaops.Client
@@ -33,7 +34,8 @@ type Codec struct {
 	// guesses counts, by topic, the failed lookups of schema ids that came from 8-byte keys or
 	// values. Those may be plain numbers: see maxGuesses.
 	guesses map[string]int
-	// recent has the last schemas found, which spares most records a call of the registry's client.
+	// recent caches the last schemas found, which avoids a call of the registry's client for most
+	// records.
 	recent [2]cachedSchema
 
 	patternTime schema.PatternBudget
@@ -66,7 +68,7 @@ type failedLookup struct {
 }
 
 const (
-	lookupTimeout = 8 * time.Second // outlasts the loss of a broker
+	lookupTimeout = 8 * time.Second // long enough for a broker failover
 	failureTTL    = 10 * time.Second
 	maxFailures   = 1000
 	// maxGuesses limits the lookups for 8-byte keys and values, which may be numbers that only look
@@ -76,8 +78,8 @@ const (
 	maxGuesses = 32
 )
 
-// recordPart stands for the key or the value of records, with the name of the header that can name its
-// schema.
+// recordPart stands for the key or the value of records, with the name of the header that can name
+// its schema.
 type recordPart struct{ name, header string }
 
 var keyPart, valuePart = recordPart{"key", schema.KeyHeader}, recordPart{"value", schema.ValueHeader}
@@ -97,7 +99,7 @@ func (p recordPart) headerIn(r *kgo.Record) (value []byte) {
 // Field is the key or the value of a record.
 type Field struct {
 	Raw  []byte
-	JSON []byte // what its schema makes of it; nil if it names none, or with Err
+	JSON []byte // decoded with its schema; nil if it names none, or if Err is set
 	Err  error  // why it was not decoded although it names a schema
 
 	by      schemaTarget
@@ -132,7 +134,8 @@ func IsText(data []byte) bool {
 	})
 }
 
-// DisplayValue is the field as people see and search it: decoded, a number's digits, or as it is.
+// DisplayValue returns the field as users see and search it: the decoded JSON, a number's digits,
+// or the raw bytes.
 func (f *Field) DisplayValue() []byte {
 	if f.JSON != nil {
 		return f.JSON
@@ -143,7 +146,7 @@ func (f *Field) DisplayValue() []byte {
 	return f.Raw
 }
 
-// find returns the values at a path. Text that is no JSON is a string, and has no fields.
+// find returns the values at a path. Text that is not JSON counts as a string, and has no fields.
 func (f *Field) find(steps []string) [][]byte {
 	if !f.checked {
 		f.doc, f.checked = f.JSON, true
@@ -171,11 +174,11 @@ func (c *Codec) View(ctx context.Context, r *kgo.Record) *View {
 	return &View{ctx: ctx, codec: c, record: r}
 }
 
-// Record is the record as it is stored.
+// Record returns the record as it is stored.
 func (v *View) Record() *kgo.Record { return v.record }
 
-// Key returns the record's key, decoded if it has a schema. If decoding fails, the field's Err says
-// why.
+// Key returns the record's key, decoded if it has a schema. If decoding fails, the field's Err has
+// the reason.
 func (v *View) Key() *Field {
 	if !v.hasKey {
 		v.key.Raw, v.hasKey = v.record.Key, true
@@ -278,7 +281,7 @@ func (c *Codec) schemaOfFrame(ctx context.Context, f schema.Frame, p recordPart,
 	return schemaTarget{}, err
 }
 
-// schemaTarget is a schema, and the way in which records name it.
+// schemaTarget is a schema, together with the way in which records refer to it.
 type schemaTarget struct {
 	id                 int32
 	schema             schema.Schema

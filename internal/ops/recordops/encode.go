@@ -20,20 +20,21 @@ import (
 // SchemaChoiceGrammar lists the ways to choose a schema.
 const SchemaChoiceGrammar = "latest, a version, or id:N"
 
-// SchemaChoice says by which schemas to encode. Versions are those of the subjects TOPIC-key and
-// TOPIC-value. A part without a choice stays as it is, unless the codec has an Unframed for it.
+// SchemaChoice selects the schemas with which to encode. Versions are those of the subjects
+// TOPIC-key and TOPIC-value. A key or value without a chosen schema is left unchanged, unless the
+// codec has an Unframed for it.
 type SchemaChoice struct {
 	Key, Value string
 	Message    string // of a Protobuf value; empty: the first
 	KeyMessage string
 	Standard   bool // the JSON is the format's own, as clients of the REST Proxy send it
 	ProxyKey   bool // a key with a JSON Schema gets the bytes that the REST Proxy writes
-	// Context, such as ":.name:", is where a chosen id counts. Without it, an id means what it does
-	// to the topic's readers.
+	// Context, such as ":.name:", is the schema context in which a chosen id is looked up. Without
+	// it, an id is resolved as the topic's consumers would resolve it.
 	Context string
 }
 
-// Encoder turns JSON into records of one topic. It is for one goroutine.
+// Encoder turns JSON into records of one topic. It is not safe for concurrent use.
 type Encoder struct {
 	codec      *Codec
 	topic      string
@@ -42,8 +43,9 @@ type Encoder struct {
 	// namedKeySchema is set if ParseJSON encoded the key of its last line.
 	namedKeySchema bool
 
-	// ParseJSON refuses a line with a key and without a value, which would delete that key.
-	// KeysOnly allows it. DefaultKey says that the caller gives a key to the lines that have none.
+	// ParseJSON rejects a line with a key and without a value, which would delete that key.
+	// KeysOnly allows such lines. DefaultKey means that the caller gives a key to the lines that
+	// have none.
 	KeysOnly, DefaultKey bool
 	// MaxHeaderValues, if set, limits the JSON values in a line's headers. ParseJSON counts them
 	// before it decodes them, and its error wraps a *textfile.TooManyValuesError.
@@ -185,7 +187,7 @@ func (t schemaTarget) encode(doc []byte) (_ []byte, err error) {
 	return schema.EncodeFrame(t.id, payload), nil
 }
 
-// encodeKey also takes a string without its quotes, which is how people write a key.
+// encodeKey also accepts a string without its quotes, which is how users write a key.
 func (t schemaTarget) encodeKey(text []byte) ([]byte, error) {
 	encoded, err := t.encode(text)
 	if err != nil && !t.proxyKey && bytes.IndexAny(text, `{["`) != 0 && IsText(text) {
@@ -196,13 +198,13 @@ func (t schemaTarget) encodeKey(text []byte) ([]byte, error) {
 	return encoded, err
 }
 
-// inputPart is what a line of input says about its key or its value.
+// inputPart holds the fields of an input line that describe its key or its value.
 type inputPart struct {
 	json    json.RawMessage
 	id      *int32 // the part is decoded
 	message string
 	failed  bool // it is raw, because it could not be decoded
-	// unframed says that the part was decoded by a schema that the line does not name.
+	// unframed means that the part was decoded with a schema that the line does not name.
 	unframed bool
 }
 
@@ -228,7 +230,7 @@ func (g *inputPart) set(suffix string, raw json.RawMessage) error {
 	return nil
 }
 
-// ParseJSON reads a line of AppendJSON where no registry is at hand.
+// ParseJSON parses a line of AppendJSON without a schema registry.
 func ParseJSON(line []byte) (*kgo.Record, error) {
 	return new(Encoder).ParseJSON(context.Background(), line)
 }

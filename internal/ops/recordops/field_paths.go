@@ -11,11 +11,11 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// The functions of this file work on the text of valid JSON, without parsing it into values. That
-// keeps the order of fields and the digits of numbers, and spares a search the cost of building a
-// tree for every record.
+// The functions in this file work on the text of valid JSON, without parsing it into values. That
+// preserves the order of fields and the digits of numbers, and saves a search the cost of building
+// a tree for every record.
 
-// ValidJSON returns data without the blanks around it if it is valid JSON, and otherwise nil.
+// ValidJSON returns data without the surrounding whitespace if it is valid JSON, and otherwise nil.
 func ValidJSON(data []byte) []byte {
 	data = bytes.Trim(data, " \t\r\n")
 	// Plain text usually fails the test of the first byte, which is much cheaper than a failed JSON
@@ -27,7 +27,7 @@ func ValidJSON(data []byte) []byte {
 }
 
 // Members yields the fields of an object, or the elements of an array with nil for their names.
-// Names keep their quotes. doc comes from ValidJSON or Members; a scalar has no members.
+// Names keep their quotes. doc must come from ValidJSON or Members; a scalar has no members.
 func Members(doc []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(name, value []byte) bool) {
 		p := textfile.NewLenientParser(doc)
@@ -48,13 +48,14 @@ func Unquoted(value []byte) []byte {
 	return textfile.Unquote(value)
 }
 
-// PathGrammar says how a field is named.
+// PathGrammar shows the syntax of a field path.
 const PathGrammar = `status, customer.name, items.sku (any element), items.0.sku, "a.b", @key.id or @header.NAME`
 
 const (
 	ofKey    = "@key"
 	ofHeader = "@header"
-	// maxPathDepth ends the descent into nested arrays, each level of which is read again.
+	// maxPathDepth limits the descent into nested arrays, because each level parses its contents
+	// again.
 	maxPathDepth = 64
 )
 
@@ -77,7 +78,7 @@ func PathStep(name string) string {
 
 const pathEnds = " \t\r\n,=!<>~"
 
-// ParsePaths reads paths between commas or blanks.
+// ParsePaths parses paths that are separated by commas or spaces.
 func ParsePaths(text string) (paths []Path, err error) {
 	for {
 		if text = strings.TrimLeft(text, ", "); text == "" {
@@ -91,7 +92,7 @@ func ParsePaths(text string) (paths []Path, err error) {
 	}
 }
 
-// cutPath reads the path that text begins with. It also takes items[0].sku.
+// cutPath parses the path at the beginning of text. It also accepts the form items[0].sku.
 func cutPath(text string) (p Path, rest string, err error) {
 	rest = text
 	for more := true; more; {

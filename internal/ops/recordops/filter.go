@@ -14,10 +14,11 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// Filter chooses records. All of its parts that are set must match. It is for one goroutine.
+// Filter selects records. All of its parts that are set must match. It is not safe for concurrent
+// use.
 type Filter struct {
 	Key   *KeyQuery
-	Text  *TextQuery     // in the key, the value or a header, as they are shown
+	Text  *TextQuery     // in the key, the value or a header, as they are displayed
 	Regex *regexp.Regexp // likewise, or in their bytes
 	Where []Condition
 
@@ -50,7 +51,8 @@ func (f *Filter) Match(r *View) bool {
 	return ok != f.Invert
 }
 
-// Matcher returns Match for a search through many records.
+// Matcher returns Match as a function for a search through many records. The function reuses one
+// View.
 func (f *Filter) Matcher(ctx context.Context, c *Codec) func(*kgo.Record) bool {
 	view := new(View)
 	return func(r *kgo.Record) bool {
@@ -59,7 +61,7 @@ func (f *Filter) Matcher(ctx context.Context, c *Codec) func(*kgo.Record) bool {
 	}
 }
 
-// Uncertainty says why the filter may have missed matches, or is empty.
+// Uncertainty explains why the filter may have missed matches, or returns "".
 func (f *Filter) Uncertainty() string {
 	var reasons []string
 	for i, seen := range f.seen {

@@ -49,7 +49,7 @@ func (f *Field) opaqueMatches(in func([]byte) bool) bool {
 	return slices.ContainsFunc(parts, in)
 }
 
-// unknown returns the JSON list of the fields and types that the schema lacks, or nil.
+// unknown returns the JSON list of the fields and types that the schema does not define, or nil.
 func (f *Field) unknown() []byte {
 	if _, ok := f.by.schema.(schema.PartialDecoder); !ok || !bytes.Contains(f.JSON, []byte(schema.UnknownKey)) {
 		return nil
@@ -57,7 +57,7 @@ func (f *Field) unknown() []byte {
 	return bytes.Join(f.find([]string{schema.UnknownKey}), nil)
 }
 
-// unknownError returns an error if the schema lacks some of the field's data.
+// unknownError returns an error if the schema does not define some of the field's data.
 func (f *Field) unknownError() error {
 	if list := f.unknown(); len(list) > 0 {
 		return fmt.Errorf("the schema does not define %.200s", list)
@@ -67,8 +67,8 @@ func (f *Field) unknownError() error {
 
 var errInvalidJSON = errors.New("the JSON is invalid")
 
-// hiddenDataError returns why the values that were found at a path may not be all that the field has there,
-// or nil.
+// hiddenDataError returns the reason why the values that were found at a path may be incomplete, or
+// nil.
 func (f *Field) hiddenDataError(steps []string, values [][]byte) error {
 	if f.JSON == nil {
 		if len(steps) > 0 && f.doc == nil && bytes.HasPrefix(bytes.TrimLeft(f.Raw, "\ufeff \t\r\n"), []byte(`{`)) &&

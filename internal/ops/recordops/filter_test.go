@@ -143,7 +143,7 @@ func TestLocateInfersThePartitionerFromASample(t *testing.T) {
 			}
 		}
 	}
-	// Kafka's own tests have this murmur2.
+	// The murmur2 hash is taken from Kafka's own tests.
 	if got := java([]byte("foobar"), 1<<31-1); got != -790332482&0x7fffffff {
 		t.Errorf("murmur2 gives %d", got)
 	}

@@ -1,5 +1,9 @@
-// Package recordops holds what kctl, the console and the HTTP API share about records: their JSON
-// form, encoding and decoding by schemas, filters, and where a key is.
+// Package recordops contains the record handling that kctl, the console and the HTTP API share:
+//   - AppendJSON and ParseJSON convert records to and from JSON lines.
+//   - Codec and Encoder decode and encode keys and values with their schemas.
+//   - Filter searches records by key, text or conditions on fields.
+//   - KeyQuery.Locate, KeyEraser and WriteChecker find the partitions that hold a key, whichever
+//     partitioner its producers use.
 package recordops
 
 import (
@@ -19,18 +23,19 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// Records as lines of json, written by `consume -o jsonl` and read by `produce --input jsonl`,
-// keep every byte:
+// The JSON lines format, which `consume -o jsonl` writes and `produce --input jsonl` reads,
+// preserves every byte of a record:
 //
 //	{"topic":"t","partition":0,"offset":7,"timestamp":"2026-11-29T14:10:55.121Z","epoch":0,
 //	 "key":"k","headers":[["a","1"]],"value":{"n":1}}
 //
-// Keys, values and headers' values are null, a string, {"b64":"..."} for what is not UTF-8, or,
-// when the bytes are themselves an object or array of json on one line, those very bytes. Headers
-// keep order and duplicates. A timestamp that RFC 3339 cannot write is a number of milliseconds.
+// A key, value or header value is written as null, as a string, or as {"b64":"..."} if it is not
+// UTF-8. If its bytes are themselves a JSON object or array on one line, they are embedded
+// unchanged. Headers keep their order and duplicates. A timestamp that RFC 3339 cannot express is
+// written as a number of milliseconds.
 
-// AppendJSON appends one record without a line end. metaOnly leaves key, value and headers
-// out and tells their sizes instead.
+// AppendJSON appends one record without a line end. metaOnly omits the key, value and headers, and
+// writes their sizes instead.
 func AppendJSON(b []byte, r *kgo.Record, metaOnly bool) []byte {
 	b = appendPosition(b, r)
 	if metaOnly {
@@ -79,7 +84,8 @@ func AppendTimestamp(b []byte, t time.Time) []byte {
 	return append(t.UTC().AppendFormat(append(b, '"'), "2006-01-02T15:04:05.000Z07:00"), '"')
 }
 
-// AppendBytes appends a key or value: null, the bytes themselves when they are json, else text.
+// AppendBytes appends a key or value: null, the bytes themselves if they are embeddable JSON, or
+// else text.
 func AppendBytes(b, v []byte) []byte {
 	switch {
 	case v == nil:
@@ -90,7 +96,7 @@ func AppendBytes(b, v []byte) []byte {
 	return appendText(b, v)
 }
 
-// appendText appends a string, or {"b64":...} for what no json string can hold.
+// appendText appends a string, or {"b64":...} for bytes that a JSON string cannot hold.
 func appendText(b, v []byte) []byte {
 	if utf8.Valid(v) {
 		return AppendString(b, v)
@@ -106,7 +112,7 @@ func isEmbeddableJSON(v []byte) bool {
 		return false
 	}
 	if last := v[len(v)-1]; last != '}' && last != ']' {
-		return false // blanks behind it would be lost
+		return false // trailing whitespace would be lost
 	}
 	_, ours := fromBase64(v)
 	return !ours && !textfile.ExceedsDepth(v, maxDepth)
@@ -115,7 +121,7 @@ func isEmbeddableJSON(v []byte) bool {
 // maxDepth keeps a value and its enclosing record below the JSON decoder's nesting limit.
 const maxDepth = 4999
 
-// AppendString appends a json string, without escapes that only HTML needs.
+// AppendString appends a JSON string, without escapes that only HTML needs.
 func AppendString(b, v []byte) []byte {
 	const hex = "0123456789abcdef"
 	b = append(b, '"')

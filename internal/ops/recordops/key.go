@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/schema"
 )
 
-// KeyQuery is a key as a person writes it: its text, the number in its 8 or 4 bytes, or what its schema
-// decodes it to.
+// KeyQuery is a record key as a user writes it. It matches a stored key that has the same text,
+// that encodes the same number in 8 or 4 bytes, or whose schema decodes it to the same value.
 type KeyQuery struct {
 	text   []byte
 	number []byte // the 8 bytes that are shown as text; nil if there are none
@@ -19,7 +19,7 @@ type KeyQuery struct {
 	doc    []byte // text, if it is a JSON object or array
 }
 
-// NewKeyQuery reads a key.
+// NewKeyQuery parses a key.
 func NewKeyQuery(text string) *KeyQuery {
 	k := &KeyQuery{text: []byte(text)}
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil && strconv.FormatInt(n, 10) == text {

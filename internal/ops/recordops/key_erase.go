@@ -20,8 +20,8 @@ import (
 // KeyEraser makes tombstones reach the records that they are meant to delete. Compaction compares
 // bytes within one partition, whereas a user names a key as a search shows it, and knows neither
 // the producers' serializer nor their partitioner. So one scan of the topic finds the stored keys
-// that match, as in Key.matches, and each of them gets a tombstone with its own bytes in its own
-// partition. A key that is given as binary data matches only those bytes.
+// that match, as in KeyQuery.matches, and each of them gets a tombstone with its own bytes in its
+// own partition. A key that is given as binary data matches only those bytes.
 //
 // The caller passes each record to Add before it sends it. Once all are acknowledged, it calls
 // Search and writes the tombstones that Search returns. Then it may continue with Add.
@@ -40,7 +40,7 @@ type KeyEraser struct {
 	sampled, binaryKeys bool
 }
 
-// RecordOrigin says how the user specified a record.
+// RecordOrigin describes how the user specified a record.
 type RecordOrigin struct {
 	ExplicitPartition bool // the user chose the partition, so no other partition gets a tombstone
 	Copied            bool // it is a copy of a stored record, so no other encoding of the key gets a tombstone
@@ -54,7 +54,7 @@ type tombstone struct {
 	held   bool // it was not sent as specified
 }
 
-// maxPendingKeys bounds the memory of an KeyEraser, which needs about 1 KiB for each key.
+// maxPendingKeys bounds the memory of a KeyEraser, which needs about 1 KiB for each key.
 const maxPendingKeys = 1_000_000
 
 // Pending returns how many tombstones wait for Search, and whether Search must run before more
@@ -128,7 +128,7 @@ func (e *KeyEraser) Search(ctx context.Context) (more []*kgo.Record, warnings []
 	logs, err := logsWithID(ctx, e.Client, e.Topic)
 	hasOthers := func(g ops.PartitionLog) bool { return g.End > e.copied[g.Partition] }
 	if err == nil && len(e.copied) > 0 && !slices.ContainsFunc(logs, hasOthers) {
-		return nil, nil, nil // the topic contains only the copy
+		return nil, nil, nil // the topic contains only the caller's copies
 	}
 	if err == nil && !mayRead(ctx, e.Client, e.Topic) {
 		err = operr.Wrap("it requires the Read permission", kerr.TopicAuthorizationFailed)
@@ -150,7 +150,7 @@ func (e *KeyEraser) Search(ctx context.Context) (more []*kgo.Record, warnings []
 type keySearch struct {
 	*KeyEraser
 	view    View
-	byForm  map[string][]*tombstone // by each of Key.forms
+	byForm  map[string][]*tombstone // by each of KeyQuery.forms
 	decodes bool                    // some tombstone can match a key that has a schema
 	found   map[storedKey]*foundKey
 

@@ -18,11 +18,11 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// KeyLocation names the partitions in which a topic's producers put a key, as far as a sample of its
-// records shows. It decides only what a search reads first: a single record of another producer
-// can be in any partition.
+// KeyLocation lists the partitions to which a topic's producers send a key, as inferred from a
+// sample of its records. It determines only what a search reads first: a single record from another
+// producer can be in any partition.
 type KeyLocation struct {
-	Partitions []int32 // nil: the sample does not tell
+	Partitions []int32 // nil: the sample is inconclusive
 	Reason     string  // a clause that names the Partitions, if there are any
 }
 
@@ -32,7 +32,7 @@ const (
 	sampleBytes       = 16 << 10
 )
 
-// Locate compares the oldest and newest keys of some partitions with the usual partitioners. Kafka
+// Locate compares the oldest and newest keys of some partitions with the common partitioners. Kafka
 // does not record which one a producer uses, nor when partitions were added. logs are of one topic.
 func (k *KeyQuery) Locate(ctx context.Context, c ops.Client, codec *Codec, logs []ops.PartitionLog) KeyLocation {
 	if len(logs) < 2 {
@@ -138,7 +138,7 @@ func keysFrom(ctx context.Context, cl *kgo.Client, g ops.PartitionLog, from int6
 	}
 	decoder := logread.NewDecoder(g.TopicPartition, maxSampledBatch)
 	for b, err := range logread.Batches(f) {
-		if err != nil || b.Control() { // the sample goes without a damaged batch
+		if err != nil || b.Control() { // the sample skips a corrupt batch
 			continue
 		}
 		for r := range decoder.Records(b, from) {

@@ -30,7 +30,7 @@ type scan struct {
 	visiting sync.Mutex
 }
 
-// logsWithID returns a topic's partitions ready for fetches.
+// logsWithID returns a topic's partitions with the topic id, which fetches need.
 func logsWithID(ctx context.Context, c ops.Client, topic string) ([]ops.PartitionLog, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.Timeout, ops.ResponseTimeout))
 	defer cancel()
@@ -45,7 +45,8 @@ func logsWithID(ctx context.Context, c ops.Client, topic string) ([]ops.Partitio
 	return logs, err
 }
 
-// mayRead spares a user without the Read permission a rejected fetch, which the brokers would report.
+// mayRead reports whether the user may read a topic. Checking first avoids a denied fetch, which
+// the brokers would report.
 func mayRead(ctx context.Context, c ops.Client, topic string) bool {
 	return !ops.Forbidden(ctx, c.Kafka, acl.Read, acl.Topic, topic)[topic]
 }

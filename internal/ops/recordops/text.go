@@ -24,7 +24,7 @@ type TextQuery struct {
 	folded  []byte
 }
 
-// NewTextQuery returns nil for no text. Bytes that are not UTF-8 match any such byte.
+// NewTextQuery returns nil for an empty text. Bytes that are not UTF-8 match any such byte.
 func NewTextQuery(text string) *TextQuery {
 	if text == "" {
 		return nil
@@ -78,7 +78,7 @@ func (t *TextQuery) fold(data []byte) []byte {
 	for b := t.folded; len(b) >= 8; b = b[8:] {
 		word := binary.LittleEndian.Uint64(b)
 		low := word & (0x7f * each)
-		fromA, afterZ := low+(0x80-'A')*each, low+(0x7f-'Z')*each // the top bit of each byte has the answer
+		fromA, afterZ := low+(0x80-'A')*each, low+(0x7f-'Z')*each // the top bit of each byte has the result
 		binary.LittleEndian.PutUint64(b, word|(fromA&^afterZ&^word&(0x80*each))>>2)
 	}
 	return t.folded[:len(data)]

@@ -36,8 +36,8 @@ func CheckTimestamp(text string, t time.Time) error {
 	return nil
 }
 
-// WarnOf1970 warns if a record's timestamp looks like seconds or like a spreadsheet's day number,
-// and not like milliseconds.
+// WarnOf1970 warns if a record's timestamp looks like seconds or a spreadsheet's day number instead
+// of milliseconds.
 func WarnOf1970(t time.Time, warn textfile.Warn) {
 	if t.UTC().Year() == 1970 {
 		warn("timestamp %d is in 1970, so retention may delete the record within a day; numeric timestamps are "+

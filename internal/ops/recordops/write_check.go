@@ -14,12 +14,13 @@ import (
 	"github.com/karstlog/karst/internal/ops/operr"
 )
 
-// WriteChecker checks records written by hand against the topic's other producers. kctl and
-// the console hash keys as Java does, but other clients do not, and partitions may have been added.
-// Compaction and order hold only within a partition. For tombstones, see KeyEraser.
+// WriteChecker checks manually produced records against the topic's other producers and its
+// settings. kctl and the console hash keys as the Java client does, but other clients do not, and
+// partitions may have been added. Compaction and ordering apply only within a partition. For
+// tombstones, see KeyEraser.
 //
-// The check comes after the write, so that neither a large topic nor a user without the right to
-// read keeps a record from its usual partition. The zero value is ready for use.
+// The check runs after the write, so that neither a large topic nor a missing Read permission
+// prevents a record from being written to its usual partition. The zero value is ready for use.
 type WriteChecker struct {
 	first      *kgo.Record
 	partitions map[string]int32 // by key, of the first maxWrittenKeys
@@ -33,7 +34,7 @@ type WriteChecker struct {
 const (
 	maxWrittenKeys = 1000
 	checkTimeout   = 3 * time.Second
-	// A topic with more offsets is searched only if its sample gives cause.
+	// A topic with more offsets is searched only if no common partitioner explains its sample.
 	smallTopic = 2000
 )
 
@@ -79,8 +80,8 @@ func (w *WriteChecker) Check(ctx context.Context, c ops.Client) (warning string)
 	return warning
 }
 
-// search returns the other partitions that have values of the keys, and those in which the topic's
-// producers would put them. It is no error if the topic cannot be read at all.
+// search returns the other partitions that have values of the keys, and those to which the topic's
+// producers would send them. It is not an error if the topic cannot be read at all.
 func (w *WriteChecker) search(ctx context.Context, c ops.Client) (found, expected []int32, _ error) {
 	logs, err := logsWithID(ctx, c, w.first.Topic)
 	if err != nil || len(logs) < 2 || !mayRead(ctx, c, w.first.Topic) {
@@ -94,7 +95,7 @@ func (w *WriteChecker) search(ctx context.Context, c ops.Client) (found, expecte
 		p, ours := w.partitions[string(r.Key)]
 		return ours && p == r.Partition
 	}), len(logs))
-	if len(fitting) > 0 { // Java's comes first
+	if len(fitting) > 0 { // the Java client's partitioner comes first
 		for key, p := range w.partitions {
 			if usual := int32(fitting[0]([]byte(key), len(logs))); usual != p && key != "" {
 				expected = append(expected, usual)

@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/storage/grace"
 )
 
-// AddExplicitPartition notes an acknowledged record for CheckSettings alone, because its key has not chosen
-// its partition.
+// AddExplicitPartition records an acknowledged record whose partition was not derived from its key.
+// Only CheckSettings considers it.
 func (w *WriteChecker) AddExplicitPartition(r *kgo.Record) {
 	w.topic, w.deletes = r.Topic, w.deletes || r.Key != nil && r.Value == nil
 	if r.Timestamp.UnixMilli() >= 0 && (w.oldest.IsZero() || r.Timestamp.Before(w.oldest)) {
@@ -25,9 +25,9 @@ func (w *WriteChecker) AddExplicitPartition(r *kgo.Record) {
 	}
 }
 
-// CheckSettings returns a clause for each way in which the topic's retention or cleanup policy
-// defeats the write. Ages count up to the time at which the write began, so that records which were
-// new when they were sent cost no request and give no warning.
+// CheckSettings returns a warning for each way in which the topic's retention or cleanup policy
+// makes the write ineffective. Ages are measured up to the time at which the write began, so that
+// records which were new when they were sent cost no request and cause no warning.
 func (w *WriteChecker) CheckSettings(ctx context.Context, c ops.Client, began time.Time) []string {
 	age := began.Sub(cmp.Or(w.oldest, began))
 	if !w.deletes && age < time.Second {
@@ -61,7 +61,7 @@ func (w *WriteChecker) settingsWarnings(settings map[string]string, age time.Dur
 	}
 	ms, _ := strconv.ParseInt(settings["retention.ms"], 10, 64) // a topic without one deletes nothing
 	byTimestamp := ms > 0 && strings.Contains(policy, "delete") && settings["message.timestamp.type"] != "LogAppendTime"
-	if !byTimestamp || age.Milliseconds() < ms-ms/10 { // a tenth of its term is too little for a new record
+	if !byTimestamp || age.Milliseconds() < ms-ms/10 { // also warn if only a tenth of the retention is left
 		return warnings
 	}
 	retention := time.Duration(ms) * time.Millisecond

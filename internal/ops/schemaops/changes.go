@@ -14,13 +14,15 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// RegisterResult is the outcome of a RegisterChange. New is false if the subject had the schema already.
+// RegisterResult is the outcome of a RegisterChange. New is false if the subject already had the
+// schema.
 type RegisterResult struct {
 	Version state.Version
 	New     bool
 }
 
-// RegisterChange adds a version to a subject, and stores the outcome in made.
+// RegisterChange returns the change that adds a version to a subject, and stores the outcome in
+// made.
 func (c *Client) RegisterChange(v state.Version, normalize bool, warn func(string, ...any), made *RegisterResult) ops.Change {
 	return ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
 		add := c.Add
@@ -35,7 +37,7 @@ func (c *Client) RegisterChange(v state.Version, normalize bool, warn func(strin
 	}, nil)
 }
 
-// dryRunAdd answers as Add would, but for the new id and version number.
+// dryRunAdd returns what Add would, except for the new id and version number.
 func (c *Client) dryRunAdd(ctx context.Context, v state.Version, normalize bool) (state.Version, bool, error) {
 	if found, ok, err := c.Existing(ctx, v, normalize); err != nil || ok && (v.ID == 0 || v.ID == found.ID) {
 		return found, false, err
@@ -63,7 +65,8 @@ func (c *Client) dryRunAdd(ctx context.Context, v state.Version, normalize bool)
 	return v, true, err
 }
 
-// DeletionChange carries out a planned deletion. Afterwards d has the versions that were deleted.
+// DeletionChange returns the change that executes a planned deletion. Afterwards d has the versions
+// that were deleted.
 func (c *Client) DeletionChange(d *Deletion) ops.Change {
 	planned := map[int32]state.Version{}
 	for _, v := range d.Versions {
@@ -85,8 +88,8 @@ func (c *Client) DeletionChange(d *Deletion) ops.Change {
 	}
 }
 
-// ConfigChange removes a subject's own settings if reset is true, and then stores those of set.
-// The change keeps now, the settings in force, up to date.
+// ConfigChange removes a subject's own settings if reset is true, and then stores those of set. The
+// change keeps the effective settings in the parameter now up to date.
 func (c *Client) ConfigChange(subject string, reset bool, set state.Config, now *Settings) ops.Change {
 	ch := ops.Change{
 		DryRun: func(ctx context.Context) error {
@@ -135,8 +138,8 @@ func (c *Client) ModeChange(subject string, mode state.Mode, force bool, now *st
 	}
 }
 
-// checkEmpty returns an error if the subject or context already has schemas. The registry
-// refuses the mode IMPORT then, and a dry run must fail in the same way.
+// checkEmpty returns an error if the subject or context already has schemas. The registry then
+// rejects the mode IMPORT, and a dry run must fail in the same way.
 func (c *Client) checkEmpty(ctx context.Context, subject string) error {
 	names, err := c.Subjects(ctx, state.Filter{Prefix: subject})
 	isContext := subject == "" || strings.HasPrefix(subject, ":.") && strings.HasSuffix(subject, ":")

@@ -1,7 +1,10 @@
-// Package schemaops is a client of the schema registry's API, for kctl, the console and the HTTP
-// API. It reaches the brokers' registry or any other, always with the rights of one user.
+// Package schemaops is a client of the schema registry's REST API, for kctl, the console and the
+// HTTP API. It accesses the brokers' built-in registry or any other, always with the permissions of
+// one user.
 //
-// kctl's private request carries a call of the REST API, so one client serves both.
+// A Transport sends each call either over HTTP, or to the brokers inside one of kctl's own Kafka
+// requests, so one Client serves both kinds of registry. Client.Copy migrates the contents of
+// another registry into the built-in one.
 package schemaops
 
 import (
@@ -22,8 +25,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Client is safe for concurrent use. A refusal is a *operr.Error of the right kind, or matches
-// operr.ErrDenied; Code returns the API's number.
+// Client is a schema registry client that is safe for concurrent use. An error from the registry is
+// an *operr.Error of the right kind, or matches operr.ErrDenied; Code returns its API error code.
 //
 // The subject "" stands for the whole registry in settings, and ":.name:" for a context.
 type Client struct {
@@ -33,8 +36,8 @@ type Client struct {
 	allPatterns atomic.Bool
 }
 
-// AllPatterns reports whether the last answer came from a broker that enforces the patterns which
-// need backtracking.
+// AllPatterns reports whether the last response came from a broker that also enforces the JSON
+// Schema patterns which need backtracking.
 func (c *Client) AllPatterns() bool { return c.allPatterns.Load() }
 
 // NewWithTransport returns a client that reaches the registry through the given transport.
@@ -50,7 +53,7 @@ func Code(err error) int {
 	return 0
 }
 
-// call sends one call with a body, which may be nil, and decodes the answer.
+// call sends one call with a body, which may be nil, and decodes the response.
 func call[A any](ctx context.Context, c *Client, method, uri string, body []byte) (resp A, err error) {
 	a, err := c.send(ctx, kctlmsg.SchemaRequest{Method: method, URI: uri, Body: body})
 	if err != nil {
@@ -88,7 +91,7 @@ func rejectionError(a kctlmsg.SchemaResponse) error {
 	return f
 }
 
-// deniedError is a refusal that matches operr.ErrDenied.
+// deniedError is a registry error that matches operr.ErrDenied.
 type deniedError struct{ cause *state.Error }
 
 func (d deniedError) Error() string   { return d.cause.Message }
@@ -159,9 +162,9 @@ func (c *Client) Version(ctx context.Context, subject string, n int32, deleted b
 	return c.rejectOtherContext(ctx, subject, v, deleted)
 }
 
-// rejectOtherContext refuses a version that the registry has found by searching other contexts, and
-// keeps one to which an alias or the registry's URL leads. A request for the list of versions
-// searches no other context.
+// rejectOtherContext rejects a version that the registry has found by searching other contexts, but
+// accepts one to which an alias or the registry's URL leads. It distinguishes the two by listing
+// the subject's versions, a request that never searches other contexts.
 func (c *Client) rejectOtherContext(ctx context.Context, subject string, v state.Version,
 	deleted bool,
 ) (state.Version, error) {
@@ -191,7 +194,7 @@ func (c *Client) ByGUID(ctx context.Context, guid string) (state.Version, error)
 }
 
 // Register adds v.Schema to v.Subject, unless the subject already has that schema. v.ID and
-// v.Version are for IMPORT mode. Other registries may answer with the id alone.
+// v.Version are for IMPORT mode. Other registries may respond with the id alone.
 func (c *Client) Register(ctx context.Context, v state.Version, normalize bool) (state.Version, error) {
 	body := state.JSON(state.Version{ID: v.ID, Version: v.Version, Schema: v.Schema})
 	uri := subjectPath(v.Subject) + "/versions" + normalizeQuery(normalize)
@@ -279,7 +282,7 @@ func (c *Client) SetMode(ctx context.Context, subject string, mode state.Mode, f
 	return err
 }
 
-// Topic describes the registry's topic. Only Karst's registry supports Topic and Own.
+// Topic describes the registry's topic. Only Karst's registry supports Topic and SetOwned.
 func (c *Client) Topic(ctx context.Context) (kctlmsg.RegistryTopic, error) {
 	return call[kctlmsg.RegistryTopic](ctx, c, http.MethodGet, kctlmsg.RegistryTopicPath, nil)
 }

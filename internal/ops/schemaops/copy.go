@@ -16,20 +16,21 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// CopyStats counts what a source has, and what its copy changes here.
+// CopyStats counts the contents of the source registry, and the changes that a copy makes in the
+// destination.
 type CopyStats struct {
 	Subjects, Versions int // of the source, with the soft-deleted ones
 	Added, Deleted     int // versions
 	Settings           int // subjects and contexts whose settings change
 }
 
-// Copy plans to give Karst's registry the versions and settings of another one. The timeout is for
-// each call.
+// Copy plans to copy the versions and settings of another registry into Karst's. The timeout
+// applies to each call.
 //
 // A copy keeps no state: it writes the difference between the two registries, and is confirmed when
-// none is left. So it can be repeated at any time. It asks for an import in each registration, and
-// does not set IMPORT mode: that would refuse the producers here, and after a kill nobody would
-// know which mode to restore.
+// none is left. So it can be repeated at any time. It marks each registration as an import instead
+// of setting IMPORT mode: that mode would reject the registrations of the destination's producers,
+// and after a kill nobody would know which mode to restore.
 func (c *Client) Copy(ctx context.Context, from Source, timeout time.Duration, warn func(string),
 ) (ops.Change, CopyStats, error) {
 	c = c.withTimeout(timeout)
@@ -70,7 +71,8 @@ func (c *Client) Copy(ctx context.Context, from Source, timeout time.Duration, w
 
 const rerunAdvice = "run the command again; it writes only what is missing"
 
-// confirmCopy judges the writes that are still needed after a copy.
+// confirmCopy checks the writes that are still needed after a copy. A remaining difference is an
+// error, and a missing id gap only a warning.
 func confirmCopy(left []write, warn func(string)) error {
 	if differences := withoutGaps(left); len(differences) > 0 {
 		return &operr.Error{Text: "the registries differ in " + differences[0].what, Advice: rerunAdvice}
@@ -92,7 +94,8 @@ func (c *Client) withTimeout(timeout time.Duration) *Client {
 	})
 }
 
-// compareWith reads the registry, and plans the copy. It fails at a clash, and names them all.
+// compareWith reads the destination registry, and plans the copy. It fails if there are conflicts,
+// and reports them all.
 func (c *Client) compareWith(ctx context.Context, source *contents, warn func(string)) (*copyPlan, error) {
 	topic, err := c.Topic(ctx)
 	if err != nil {
@@ -111,7 +114,7 @@ func (c *Client) compareWith(ctx context.Context, source *contents, warn func(st
 		}
 	}
 	p := planCopy(ctx, source, dest)
-	if topic.Exists && !topic.Owned { // it gives out no id, and the end of a mirror leaves the gap
+	if topic.Exists && !topic.Owned { // such a registry assigns no ids, and the end of a mirror reserves the gap
 		p.writes = withoutGaps(p.writes)
 	}
 	if len(p.conflicts) == 0 {
@@ -129,14 +132,16 @@ func (c *Client) compareWith(ctx context.Context, source *contents, warn func(st
 	}
 }
 
-// checkWrites returns the refusals that depend on the brokers, and not on the registry's contents.
+// checkWrites returns the errors that depend on the brokers, such as permissions and modes, and not
+// on the registry's contents.
 func (c *Client) checkWrites(ctx context.Context, writes []write) error {
-	// An import has no dry run. An adoption has one, and needs the same permission.
+	// An import has no dry run. Taking ownership of the topic has one, and needs the same
+	// permission.
 	if _, err := c.SetOwned(ctx, true, true); errors.Is(err, operr.ErrDenied) {
 		return err
 	}
 	var subjects []string
-	for _, w := range withoutGaps(writes) { // a gap is left in any mode
+	for _, w := range withoutGaps(writes) { // a gap can be reserved in any mode
 		subjects = append(subjects, w.subject)
 	}
 	subjects = sortedSet(subjects)

@@ -38,7 +38,8 @@ func TestBothRegistriesAssignDistinctIDsAfterACopy(t *testing.T) {
 	}
 	m.wantNextID(m.dest, "later", 10004)
 
-	// An application goes back with its schemas, and the source counts on from them.
+	// An application migrates back with its schemas, and the source assigns its next ids above
+	// them.
 	m.source.put(fixed("moved", 1, 10003), fixed("later", 1, 10004))
 	m.run(ops.Done)
 	m.run(ops.Unchanged)
@@ -60,7 +61,7 @@ func TestIDGapBeginsAboveIDsThatTheSourceDoesNotList(t *testing.T) {
 func TestCopyReservesTheIDGapInANonEmptyRegistry(t *testing.T) {
 	m := fixtureWith(t, softDeleted(fixed("a", 1, 1)))
 	m.dest.put(fixed("a", 1, 1), fixed("own", 1, 2))
-	m.loseAt = 1 // as a broker does that knows no gap
+	m.loseAt = 1 // like a broker that does not support the id gap
 	m.run(ops.Done, "finish the upgrade", `do not register new schemas in the source registry, because it may assign ids that these versions already use in this cluster: version 1 of "own"`)
 	m.loseAt = 0
 	m.dest.set("MODE", "own", `{"mode":"READONLY"}`)
@@ -74,7 +75,7 @@ const (
 	noVersion = `{"error_code":40402,"message":"no version"}`
 )
 
-// respondWith replaces the source's answers for some paths.
+// respondWith replaces the source's responses for some paths.
 func (m *copyFixture) respondWith(bodies map[string]string) {
 	m.intercept = func(w http.ResponseWriter, r *http.Request) bool {
 		body, ok := bodies[r.URL.Path]

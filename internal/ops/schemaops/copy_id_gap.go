@@ -10,17 +10,18 @@ import (
 	"github.com/karstlog/karst/internal/schema/registry/state"
 )
 
-// In a move in steps, both registries take new schemas after a copy. So each import tells the
-// brokers the source's highest id, and they leave out the state.IDGap ids above it.
+// In a gradual migration, both registries accept new schemas after a copy, and must not assign the
+// same ids. So each import passes the source's highest id to the brokers, which then skip the
+// state.IDGap ids above it. That range is called the id gap.
 
-// readHighestIDs returns the highest id of each context that has versions. A registry that knows
-// fetchMaxId also counts the ids that it has deleted, hidden or left out.
+// readHighestIDs returns the highest id of each context that has versions. A registry that supports
+// fetchMaxId also counts the ids that it has deleted, hidden or skipped.
 func (c *Client) readHighestIDs(ctx context.Context, versions map[versionKey]state.Version) (map[string]int32, error) {
 	highest, asked := map[string]int32{}, map[string]state.Version{}
 	for _, v := range importOrder(versions) {
 		name := ContextOf(v.Subject)
 		highest[name] = max(highest[name], v.ID)
-		if other, ok := asked[name]; !ok || other.Deleted { // any id will do, but a live one is surely shown
+		if other, ok := asked[name]; !ok || other.Deleted { // any id will do, but a live one is certain to be visible
 			asked[name] = v
 		}
 	}
@@ -35,8 +36,8 @@ func (c *Client) readHighestIDs(ctx context.Context, versions map[versionKey]sta
 	return highest, nil
 }
 
-// addGaps follows the imports. In a context that needs none and lacks the gap, it imports a version
-// again that is already here.
+// addGaps runs after the imports have been planned. In a context that needs no import and has no id
+// gap yet, it reserves the gap by importing a version that the destination already has.
 func (p *copyPlan) addGaps(ctx context.Context) {
 	for _, v := range importOrder(p.dest.versions) {
 		name := ContextOf(v.Subject)
@@ -44,7 +45,8 @@ func (p *copyPlan) addGaps(ctx context.Context) {
 		if !copied {
 			continue
 		}
-		// The source counts on into the gap, so ids that are above an earlier gap may be within this one.
+		// The source assigns its next ids within the gap, so ids that are above an earlier gap may
+		// be within this one.
 		if v.ID > theirs && v.ID-theirs < state.IDGap/2 {
 			p.note("do not register new schemas in the source registry, because it may assign ids that these "+
 				"versions already use in this cluster",

@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// memRegistry is a registry in memory, for one writer. A copy tries each write there first, and so
-// finds what the brokers would refuse by their own rules.
+// memRegistry is an in-memory registry for one writer. A copy tries each write there first, and so
+// finds out by the brokers' own rules what they would reject.
 type memRegistry struct{ view state.View }
 
 func newMemRegistry(versions map[versionKey]state.Version) memRegistry {

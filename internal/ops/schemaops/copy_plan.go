@@ -27,7 +27,7 @@ type write struct {
 type copyPlan struct {
 	CopyStats
 	source, dest *contents
-	trial        *Client // has the versions that are here, and the writes so far
+	trial        *Client // an in-memory registry with the destination's versions and the writes so far
 
 	writes              []write
 	conflicts, replaced []string
@@ -97,7 +97,7 @@ func importOrder(versions map[versionKey]state.Version) (order []state.Version) 
 
 func (p *copyPlan) note(warning, name string) { p.notes[warning] = append(p.notes[warning], name) }
 
-// try makes a write in the trial, and reports whether that has succeeded.
+// try applies a write to the trial registry, and reports whether that has succeeded.
 func (p *copyPlan) try(ctx context.Context, w write) bool {
 	err := w.send(ctx, p.trial)
 	if err != nil {
@@ -106,7 +106,7 @@ func (p *copyPlan) try(ctx context.Context, w write) bool {
 	return err == nil
 }
 
-// add plans a write and counts it, unless the trial refuses it.
+// add plans a write and counts it, unless the trial registry rejects it.
 func (p *copyPlan) add(ctx context.Context, count *int, w write) {
 	if p.try(ctx, w) {
 		p.writes = append(p.writes, w)
@@ -142,8 +142,9 @@ func (p *copyPlan) addVersion(ctx context.Context, v state.Version) {
 	}
 }
 
-// skipUnimportable names a soft-deleted version that cannot be imported, and reports that. It is still a
-// clash if the id is taken here, since its records would then be decoded by another schema.
+// skipUnimportable reports whether a soft-deleted version cannot be imported, and if so adds a
+// warning. It is still a conflict if the id is in use in the destination, since its records would
+// then be decoded with another schema.
 func (p *copyPlan) skipUnimportable(ctx context.Context, v state.Version) bool {
 	err := p.importOf(v).send(ctx, p.trial)
 	if err == nil || Code(err) == state.CodeNotPermitted {
@@ -223,6 +224,6 @@ func (p *copyPlan) addSettings(ctx context.Context, name string) {
 
 // settingValues returns the settings that are set, by their names in the API.
 func settingValues[T state.Config | state.ConfluentOnly](settings T) (set map[string]json.RawMessage) {
-	_ = json.Unmarshal(state.JSON(settings), &set) // the text is made here
+	_ = json.Unmarshal(state.JSON(settings), &set) // the JSON was just generated, so it is valid
 	return set
 }

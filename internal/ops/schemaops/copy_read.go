@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// readConcurrency is how many subjects are read at once. Hosted registries limit the rate of calls.
+	// readConcurrency is how many subjects are read concurrently. Hosted registries limit the rate
+	// of calls.
 	readConcurrency = 4
 	// maxCopyBytes bounds a registry's contents, and each of its lists. No broker holds more.
 	maxCopyBytes  = 1 << 30
@@ -40,12 +41,12 @@ func (p versionKey) String() string { return fmt.Sprintf("version %d of %q", p.v
 type contents struct {
 	subjects []string
 	versions map[versionKey]state.Version
-	// settings has each subject's own settings. For a context it has those in force, because
-	// registries differ in what a context inherits. The default context is "".
+	// settings has each subject's own settings. For a context it has the effective settings,
+	// because registries differ in what a context inherits. The default context is "".
 	settings map[string]state.Config
 	global   state.Config        // the own settings of globalContext
 	highest  map[string]int32    // see readHighestIDs
-	notes    map[string][]string // what is listed and cannot be read, as in copyPlan
+	notes    map[string][]string // what is listed but cannot be read, as in copyPlan
 }
 
 const skippedSuffix = " and are skipped, so records that use them may not be decodable in this cluster"
@@ -86,7 +87,7 @@ func (c *Client) readContents(ctx context.Context, more []string) (*contents, er
 	}
 	names = sortedSet(names)
 	global, err := c.readSettings(ctx, globalContext)
-	if err != nil && Code(err) == 0 { // registries without that context refuse its name in many ways
+	if err != nil && Code(err) == 0 { // registries without that context reject its name in many ways
 		return nil, err
 	}
 	r := &contentsReader{Client: c}
@@ -173,8 +174,8 @@ func isUnknownQuery(err error) bool {
 	return status == http.StatusBadRequest || status == http.StatusNotFound || status == http.StatusUnprocessableEntity
 }
 
-// allPages reads a list until a page has nothing new. A registry does not say that it has cut a
-// list short, and one without pages answers each offset with the whole list.
+// allPages reads a list until a page has nothing new. A registry does not indicate that it has
+// truncated a list, and one without pagination responds to each offset with the whole list.
 func allPages[T any](ctx context.Context, c *Client, uri string) (all []T, _ error) {
 	seen, size := map[string]bool{}, 0
 	for next := uri; ; next = uri + "&offset=" + strconv.Itoa(len(all)) {
@@ -197,8 +198,8 @@ func allPages[T any](ctx context.Context, c *Client, uri string) (all []T, _ err
 	}
 }
 
-// readSettings takes a subject's level only if it is in force. Apicurio answers NONE for a subject
-// that inherits its level.
+// readSettings keeps a subject's compatibility level only if it is the effective one. Apicurio
+// returns NONE for a subject that inherits its level.
 func (c *Client) readSettings(ctx context.Context, name string) (state.Config, error) {
 	inherited := isContext(name) && name != globalContext
 	settings, err := c.askSettings(ctx, name, inherited)
@@ -225,7 +226,8 @@ func (c *Client) askSettings(ctx context.Context, name string, inherited bool) (
 	return a.Config, err
 }
 
-// readVersions tells the soft-deleted versions by the lists, since few registries mark them.
+// readVersions identifies the soft-deleted versions by comparing the lists with and without them,
+// since few registries mark them.
 func (r *contentsReader) readVersions(ctx context.Context, subject string) error {
 	all, err := r.listVersions(ctx, subject, true)
 	if err != nil {
@@ -270,7 +272,7 @@ func (r *contentsReader) readVersion(ctx context.Context, at versionKey, deleted
 }
 
 // isDeleted reports whether a subject is known to be soft-deleted. In some releases of Apicurio,
-// the list of its versions does not tell that.
+// the list of its versions does not show that.
 func (r *contentsReader) isDeleted(subject string) bool {
 	live, err := r.liveSubjects()
 	return err == nil && !slices.Contains(live, subject)

@@ -23,10 +23,11 @@ type Source struct {
 	URL        *url.URL // without a user and a password
 	AuthHeader http.Header
 	TLS        *tls.Config
-	Next       *Source // another server of the same registry, for when this one does not answer
+	Next       *Source // another server of the same registry, for when this one does not respond
 }
 
-// read returns all that the source has. The timeout is for one call with its repetitions.
+// read returns the whole contents of the source. The timeout applies to one call, including its
+// retries.
 func (s Source) read(ctx context.Context, timeout time.Duration, warn func(string)) (*contents, error) {
 	client := &http.Client{CheckRedirect: s.checkRedirect, Transport: &http.Transport{
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: s.TLS, MaxIdleConnsPerHost: readConcurrency,
@@ -45,8 +46,9 @@ func (s Source) read(ctx context.Context, timeout time.Duration, warn func(strin
 	return found, nil
 }
 
-// checkRedirect keeps the login, which may be a client certificate, from all other servers. Go's
-// own rule would send it on to another port, to a subdomain, and from https to http.
+// checkRedirect prevents the credentials, which may be a client certificate, from being sent to any
+// other server. Go's default policy would forward them to another port, to a subdomain, and from
+// https to http.
 func (s Source) checkRedirect(next *http.Request, earlier []*http.Request) error {
 	if next.URL.Scheme != s.URL.Scheme || next.URL.Host != s.URL.Host || len(earlier) > 5 {
 		return http.ErrUseLastResponse
@@ -59,7 +61,7 @@ func (s Source) send(ctx context.Context, client *http.Client, q kctlmsg.SchemaR
 	backoff := timeutil.Backoff{First: 50 * time.Millisecond, Max: 5 * time.Second}
 	for n := 0; ; n++ {
 		a, header, err := exchange(ctx, client, s.URL.String(), s.AuthHeader, q)
-		if err == nil && a.Status/100 != 2 { // the source's own message may quote the login
+		if err == nil && a.Status/100 != 2 { // the source's own message may quote the credentials
 			a.Body = state.JSON(state.Error{
 				Code:    Code(rejectionError(a)),
 				Message: fmt.Sprintf("the registry returned %d %s for %s", a.Status, http.StatusText(a.Status), q.URI),
@@ -84,7 +86,7 @@ func retryAfter(h http.Header) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// statusOf returns the HTTP status of a registry's refusal, or 0.
+// statusOf returns the HTTP status of a registry's error, or 0.
 func statusOf(err error) int { return (&state.Error{Code: Code(err)}).Status() }
 
 func sourceAdvice(err error) string {

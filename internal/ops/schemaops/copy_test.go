@@ -21,11 +21,11 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// copyFixture is a source behind HTTP, and a destination whose writes are counted.
+// copyFixture is a source registry behind HTTP, and a destination whose writes are counted.
 type copyFixture struct {
 	*testing.T
 	source, dest memRegistry
-	// intercept sees each request to the source first, and reports whether it has answered.
+	// intercept sees each request to the source first, and reports whether it has responded.
 	intercept func(http.ResponseWriter, *http.Request) bool
 	// Each write from number failAt on fails. The one at loseAt only seems to succeed.
 	writes, failAt, loseAt int
@@ -108,7 +108,8 @@ func (m *copyFixture) send(ctx context.Context, q kctlmsg.SchemaRequest) (kctlms
 	return m.dest.send(ctx, q)
 }
 
-// run copies, and wants a status, and some texts among the warnings, the losses and the error.
+// run runs a copy. It expects a status, and some texts among the warnings, the losses and the
+// error.
 func (m *copyFixture) run(want string, texts ...string) CopyStats {
 	m.Helper()
 	server := httptest.NewServer(m)

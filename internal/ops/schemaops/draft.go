@@ -17,13 +17,14 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// Draft is a schema as a user hands it in.
+// Draft is a schema as a user submits it.
 type Draft struct {
 	Subject string
-	// Text is the schema, or a saved answer of the API or of `kctl schema get -o json`.
+	// Text is the schema, or a saved response of the API or of `kctl schema get -o json`.
 	Text string
-	File string // its name, if it came from one
-	// Type may be empty. Then the file's name decides, else the text, else the latest version.
+	File string // the name of the file that Text came from, if any
+	// Type may be empty. It is then inferred from the file name, the text or the latest version, in
+	// that order.
 	Type       string
 	References []string // NAME=SUBJECT[:VERSION]
 }
@@ -40,7 +41,7 @@ func ParseVersion(text string) (int32, error) {
 	return int32(n), nil
 }
 
-// ReferenceText is a reference as a Draft takes it.
+// ReferenceText formats a reference for Draft.References.
 func ReferenceText(r schema.Reference) string {
 	return r.Name + "=" + r.Subject + ":" + strconv.Itoa(int(r.Version))
 }
@@ -59,8 +60,8 @@ func parseReference(text string) (schema.Reference, error) {
 	return r, nil
 }
 
-// unwrapSavedResponse returns the schema inside a saved answer of the API, or else the text itself.
-// If such an answer were taken for a JSON Schema, it would accept every record.
+// unwrapSavedResponse returns the schema inside a saved response of the API, or else the text
+// itself. If such a response were mistaken for a JSON Schema, it would accept every record.
 func unwrapSavedResponse(text string) state.Schema {
 	var saved struct {
 		state.Schema
@@ -78,7 +79,7 @@ func unwrapSavedResponse(text string) state.Schema {
 
 // ResolveDraft returns the schema of a draft, with its type and references.
 func (c *Client) ResolveDraft(ctx context.Context, d Draft) (s state.Schema, err error) {
-	if !utf8.ValidString(d.Text) { // JSON would carry it with its letters replaced
+	if !utf8.ValidString(d.Text) { // JSON encoding would replace the invalid bytes
 		return s, operr.Invalidf("%v", textfile.ErrNotUTF8)
 	}
 	if s = unwrapSavedResponse(strings.ReplaceAll(d.Text, "\r\n", "\n")); strings.TrimSpace(s.Text) == "" {
@@ -113,13 +114,13 @@ func (c *Client) ResolveDraft(ctx context.Context, d Draft) (s state.Schema, err
 	return s, err
 }
 
-// CompatibilityResult is the result of a comparison.
+// CompatibilityResult is the result of a compatibility check.
 type CompatibilityResult struct {
 	Reasons []string // why the schema is not compatible; empty if it is
-	// Text states the result in a sentence. It also says if there was nothing to compare with,
+	// Text states the result in a sentence. It also mentions if there was nothing to compare with,
 	// because a misspelt subject would otherwise pass unnoticed.
 	Text string
-	// Warnings name the changes that are compatible, and may still alter or refuse data.
+	// Warnings describe the changes that are compatible, but may still alter or reject data.
 	Warnings []string
 }
 

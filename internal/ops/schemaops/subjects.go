@@ -24,7 +24,7 @@ func (c *Client) History(ctx context.Context, subject string) (all, live []int32
 	return all, live, err
 }
 
-// Deletion is what Delete is to remove.
+// Deletion describes the versions that Delete is to remove.
 type Deletion struct {
 	Subject   string // an alias is replaced by the subject that it stands for
 	Version   int32  // 0: the whole subject; never state.Latest, which could change before the deletion
@@ -32,7 +32,7 @@ type Deletion struct {
 	Versions  []state.Version
 }
 
-// PlanDeletion returns what Delete would remove, or why it would refuse.
+// PlanDeletion returns what Delete would remove, or the error with which it would fail.
 func (c *Client) PlanDeletion(ctx context.Context, subject string, version int32, permanent bool) (Deletion, error) {
 	d := Deletion{Version: version, Permanent: permanent}
 	all, live, err := c.History(ctx, subject)
@@ -75,7 +75,7 @@ func (c *Client) CheckOwned(ctx context.Context) error {
 	return nil
 }
 
-// CheckWritable is CheckOwned, and adds the refusal that the mode READONLY would give.
+// CheckWritable is CheckOwned, and also returns the error that the mode READONLY would cause.
 func (c *Client) CheckWritable(ctx context.Context, subject string) error {
 	if err := c.CheckOwned(ctx); err != nil {
 		return err
@@ -126,13 +126,13 @@ func (c *Client) ReferencedBy(ctx context.Context, v state.Version, deleted bool
 	uri := versionPath(v.Subject, v.Version) + "/referencedby" + flag("deleted", deleted)
 	ids, err := call[[]int32](ctx, c, http.MethodGet, uri, nil)
 	if code := Code(err); code == state.CodeNoSubject || code == state.CodeNoVersion {
-		return nil, nil // other registries do not answer for a deleted version
+		return nil, nil // other registries return an error for a deleted version
 	}
 	return ids, err
 }
 
-// QualifySubject returns the full name, including the schema context, of a subject that a version of the
-// subject referrer references.
+// QualifySubject returns the full name of a subject, including its schema context, as a reference
+// from the subject referrer would resolve it.
 func QualifySubject(referrer, subject string) string {
 	v := state.Version{Subject: referrer, References: []schema.Reference{{Subject: subject}}}
 	return v.QualifiedReferences()[0].Subject
@@ -141,7 +141,8 @@ func QualifySubject(referrer, subject string) string {
 // ContextOf returns the context of a subject as ":.name:". The default context is ":.:".
 func ContextOf(subject string) string { return cmp.Or(QualifySubject(subject, ""), ":.:") }
 
-// DeletionWarning says what a deletion means for the records that were written with its schemas.
+// DeletionWarning describes what a deletion means for the records that were written with its
+// schemas.
 func DeletionWarning(permanent bool) string {
 	if permanent {
 		return "Records written with this schema can never be decoded again, unless another subject uses the same schema id."
@@ -149,13 +150,13 @@ func DeletionWarning(permanent bool) string {
 	return "Records written with this schema remain readable, but producers can no longer look it up under this subject."
 }
 
-// Settings are those in force for a subject, a context or the registry.
+// Settings are the effective settings of a subject, a context or the registry.
 type Settings struct {
 	state.Config
 	Own bool // it has settings of its own; the registry always has
 }
 
-// Settings returns the settings in force, and whether they are all inherited.
+// Settings returns the effective settings, and whether they are all inherited.
 func (c *Client) Settings(ctx context.Context, subject string) (s Settings, err error) {
 	if s.Config, err = c.Config(ctx, subject, true); err != nil {
 		return s, err

@@ -22,19 +22,20 @@ import (
 // maxResponseBytes bounds what is read from another registry.
 const maxResponseBytes = 256 << 20
 
-// ErrUnsupported means that the brokers are Apache Kafka.
+// ErrUnsupported means that the brokers are Apache Kafka, which has no built-in registry.
 var ErrUnsupported error = &operr.Error{
 	Kind: operr.Precondition, Text: "this cluster has no schema registry",
 	Advice: "only Karst has a built-in registry; use --registry URL to specify another registry",
 }
 
-// Transport sends one call of the REST API as one user. A refusal is an answer, not an error.
+// Transport sends one call of the REST API as one user. An HTTP error status is returned as a
+// response, not as an error.
 type Transport func(context.Context, kctlmsg.SchemaRequest) (kctlmsg.SchemaResponse, error)
 
 // New returns a client that reaches the brokers' own registry over Kafka's protocol, and retries
 // after the loss of a broker.
 func New(c ops.Client) *Client {
-	var last atomic.Pointer[kgo.Broker] // the broker that answered last
+	var last atomic.Pointer[kgo.Broker] // the broker that responded last
 	return NewWithTransport(func(ctx context.Context, q kctlmsg.SchemaRequest) (a kctlmsg.SchemaResponse, err error) {
 		sent := false
 		failover := ops.Retry{Backoff: 100 * time.Millisecond, Timeout: max(c.Timeout, time.Second)}
@@ -70,7 +71,8 @@ func NewHTTP(base string, client *http.Client) *Client {
 	})
 }
 
-// exchange sends one call over HTTP with additional headers, and also returns those of the answer.
+// exchange sends one call over HTTP with additional headers, and also returns the headers of the
+// response.
 func exchange(ctx context.Context, client *http.Client, base string, header http.Header, q kctlmsg.SchemaRequest,
 ) (a kctlmsg.SchemaResponse, _ http.Header, _ error) {
 	r, err := http.NewRequestWithContext(ctx, q.Method, strings.TrimRight(base, "/")+q.URI, bytes.NewReader(q.Body))

@@ -21,7 +21,7 @@ import (
 const (
 	// idleWait is how long a fetch waits once all brokers have been found empty.
 	idleWait = 100 * time.Millisecond
-	// maxTurn is how long the member stays with a broker that has records.
+	// maxTurn is how long the member keeps fetching from one broker that has records.
 	maxTurn = 100 * time.Millisecond
 	// recordLimit is the acquire mode in which MaxRecords is a hard limit (KIP-1206).
 	recordLimit = 1
@@ -38,7 +38,7 @@ type session struct {
 	epoch      int32
 	partitions []partition
 	failure    error     // of the last fetch
-	retryAt    time.Time // when a fetch may follow a failure
+	retryAt    time.Time // the earliest time for a fetch after a failure
 }
 
 func (m *Member) session(broker int32) *session {
@@ -48,7 +48,8 @@ func (m *Member) session(broker int32) *session {
 	return m.sessions[broker]
 }
 
-// advance sets the epoch that follows a request with this outcome, and returns the outcome.
+// advance sets the session epoch for the next request, given the outcome of the last one, and
+// returns that outcome.
 func (s *session) advance(err error) error {
 	s.epoch = s.epoch%math.MaxInt32 + 1
 	if err != nil {
@@ -57,8 +58,8 @@ func (s *session) advance(err error) error {
 	return err
 }
 
-// Next acquires a record. It returns nil if none has come within about the given time. It asks one
-// broker after the other, and no fetch is under way when it has returned.
+// Next acquires a record. It returns nil if none has arrived within about maxWait. It fetches from
+// one broker at a time, and no fetch is in flight when it has returned.
 func (m *Member) Next(ctx context.Context, maxWait time.Duration) (*Job, error) {
 	for began := time.Now(); ctx.Err() == nil; {
 		if job := m.takeAcquired(ctx); job != nil {
@@ -77,7 +78,8 @@ func (m *Member) Next(ctx context.Context, maxWait time.Duration) (*Job, error) 
 	return nil, ctx.Err()
 }
 
-// takeAcquired passes over records whose lock has been lost on their way here.
+// takeAcquired returns the next acquired record, and skips those whose lock has been lost since the
+// fetch.
 func (m *Member) takeAcquired(ctx context.Context) *Job {
 	for len(m.acquired) > 0 {
 		job := m.acquired[0]
@@ -143,7 +145,8 @@ func (m *Member) fetch(ctx context.Context, s *session, partitions []partition, 
 	return resp, s.advance(err)
 }
 
-// collect makes jobs of the records that a fetch has acquired, and returns its first error.
+// collect creates jobs for the records that a fetch has acquired, and returns the first error in
+// the response.
 func (m *Member) collect(ctx context.Context, resp *kmsg.ShareFetchResponse, sent time.Time) (first error) {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
@@ -184,7 +187,7 @@ func (m *Member) collectPartition(ctx context.Context, job Job, p *kmsg.ShareFet
 				job.Value, job.Delivery = decoded.Records[i].Value, int(a.DeliveryCount)
 				m.acquired = append(m.acquired, new(job))
 			} else if m.send(ctx, &job, ackGap) != nil {
-				return nil // the rest comes again
+				return nil // the remaining records will be redelivered
 			}
 		}
 	}

@@ -21,7 +21,7 @@ var (
 		"share.record.lock.duration.ms")
 )
 
-// Job is a delivery of a record.
+// Job is one delivery of a record, together with its acquisition lock.
 type Job struct {
 	Topic     string
 	Partition int32
@@ -40,7 +40,8 @@ func (j *Job) String() string {
 	return fmt.Sprintf("%s-%d offset %d, delivery %d", j.Topic, j.Partition, j.Offset, j.Delivery)
 }
 
-// setLockDeadline counts from when the request was sent, since the broker's time began no earlier.
+// setLockDeadline measures the lock from when the request was sent, since the broker's timer cannot
+// have started earlier.
 func (j *Job) setLockDeadline(sent time.Time, millis int32) {
 	if millis > 0 {
 		j.lockDuration = time.Duration(millis) * time.Millisecond
@@ -59,7 +60,7 @@ func (j *Job) Expired() error {
 	return errExpired
 }
 
-// Renew tries once to move LockedUntil. It returns an error only if the lock is lost.
+// Renew makes one attempt to extend the lock. It returns an error only if the lock is lost.
 func (m *Member) Renew(ctx context.Context, job *Job) error {
 	if errors.Is(job.failure, errNoRenewal) {
 		return job.Expired()
@@ -71,7 +72,7 @@ func (m *Member) Renew(ctx context.Context, job *Job) error {
 	return job.Expired()
 }
 
-// Acknowledge returns when the broker has confirmed the job's end, or when the lock is lost.
+// Acknowledge returns when the broker has confirmed the acknowledgement, or when the lock is lost.
 func (m *Member) Acknowledge(ctx context.Context, job *Job, status kgo.AckStatus) error {
 	for {
 		// After a failure, a renewal finds out whether the lock still holds, also at a new leader.
@@ -82,8 +83,8 @@ func (m *Member) Acknowledge(ctx context.Context, job *Job, status kgo.AckStatus
 	}
 }
 
-// send sends one acknowledgement to the partition's leader. If that broker hangs, it returns while
-// the lock still has time for another one.
+// send sends one acknowledgement to the partition's leader. If that broker hangs, it returns early
+// enough for another attempt before the lock expires.
 func (m *Member) send(ctx context.Context, job *Job, status kgo.AckStatus) (err error) {
 	defer func() { m.stale = m.stale || err != nil }()
 	ctx, cancel := context.WithTimeout(ctx, job.lockDuration/2)
@@ -127,7 +128,8 @@ func outcomeOf(resp *kmsg.ShareAcknowledgeResponse) error {
 	if len(resp.Topics) == 0 || len(resp.Topics[0].Partitions) == 0 {
 		return errors.New("the partition is missing from the broker's response")
 	}
-	// Only the message tells a group without renewals from a lost lock, in Kafka too.
+	// Only the error message distinguishes a group without lock renewal from a lost lock, in Kafka
+	// too.
 	p := resp.Topics[0].Partitions[0]
 	if p.ErrorCode == kerr.InvalidRecordState.Code && p.ErrorMessage != nil &&
 		strings.Contains(strings.ToLower(*p.ErrorMessage), "renew") {

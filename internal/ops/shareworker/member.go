@@ -1,11 +1,14 @@
-// Package shareworker is a member of a share group that works on one record at a time, for however long.
+// Package shareworker implements a share group member that processes one record at a time, for as
+// long as that takes. Join creates a Member, whose methods acquire a Job, renew its lock and
+// acknowledge it.
 //
-// It sends the requests itself, because franz-go's share consumer does not suit long jobs. That one
-// can fetch a record ahead, which then waits beside idle members and loses a delivery, and it gives
-// up its locks when a partition's leader changes.
+// The package sends the requests itself, because franz-go's share consumer does not suit long jobs.
+// That consumer can prefetch a record, which then waits while other members are idle and uses up a
+// delivery attempt. It also releases its locks when a partition's leader changes.
 //
 // The member fetches from all partitions of its topics, and not only from those assigned to it, so
-// that it is never idle beside a backlog. Leaders do not check the assignment, in Kafka either.
+// that it is never idle while there is a backlog. Leaders do not check the assignment, in Kafka
+// either.
 package shareworker
 
 import (
@@ -30,11 +33,12 @@ import (
 )
 
 const (
-	// requestTimeout bounds the requests that no lock bounds.
+	// requestTimeout applies to the requests whose timeout does not derive from a record lock.
 	requestTimeout = 10 * time.Second
-	// retryBackoff follows a request that has failed.
+	// retryBackoff is the delay after a failed request.
 	retryBackoff = 200 * time.Millisecond
-	// leaveTimeout is short, since the brokers also notice a member that has just gone.
+	// leaveTimeout is short, since the brokers also detect a member that disappears without
+	// leaving.
 	leaveTimeout = 3 * time.Second
 )
 
@@ -49,7 +53,7 @@ type partition struct {
 	index int32
 }
 
-// Member is a member of a share group. Its methods are for one goroutine.
+// Member is a member of a share group. It is not safe for concurrent use.
 type Member struct {
 	cl           *kgo.Client
 	decompressor kgo.Decompressor
@@ -68,7 +72,7 @@ type Member struct {
 	last     int32 // the broker of the last fetch
 	turnEnds time.Time
 	empty    int    // fetches since the last record
-	acquired []*Job // more than one only from a broker that knows no hard limit of records
+	acquired []*Job // more than one only if a broker does not enforce MaxRecords
 
 	mu           sync.Mutex
 	assigned     []partition
@@ -76,7 +80,7 @@ type Member struct {
 	heartbeatErr error // of the last heartbeat
 }
 
-// Join makes a member, which joins its group in the background and stays until Leave.
+// Join creates a member, which joins its group in the background and stays until Leave.
 func Join(ctx context.Context, c ops.Client, group string, topics []string) (*Member, error) {
 	id, err := uuid.New(rand.Reader)
 	if err != nil {
@@ -132,7 +136,8 @@ func (m *Member) heartbeatLoop(ctx context.Context) {
 func (m *Member) heartbeat(ctx context.Context, epoch int32) (*kmsg.ShareGroupHeartbeatResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	// A heartbeat with the topics is answered with the assignment, so a lost answer does no harm.
+	// The response to a heartbeat that lists the topics always has the assignment, so a lost
+	// response does no harm.
 	req := &kmsg.ShareGroupHeartbeatRequest{
 		GroupID: m.group, MemberID: m.id, MemberEpoch: epoch, SubscribedTopicNames: m.topics,
 	}
@@ -168,7 +173,8 @@ func partitionsOf(a *kmsg.ShareGroupHeartbeatResponseAssignment) (partitions []p
 	return partitions
 }
 
-// RetriableError returns an error after which the member keeps trying, or nil if all is well.
+// RetriableError returns the current error after which the member keeps retrying, or nil if there
+// is none.
 func (m *Member) RetriableError() error {
 	for broker := range m.partitionsByLeader() {
 		if err := m.session(broker).failure; err != nil {
@@ -184,8 +190,8 @@ func (m *Member) groupError() error {
 	return m.heartbeatErr
 }
 
-// isPermanent reports whether every new attempt would meet the error again. UNKNOWN_SERVER_ERROR is
-// a broker's answer while a share partition has no state.
+// isPermanent reports whether every retry would fail with the same error. UNKNOWN_SERVER_ERROR is
+// not permanent, because a broker returns it while a share partition has no state.
 func isPermanent(err error) bool {
 	switch code, _ := errors.AsType[*kerr.Error](err); code {
 	case kerr.UnknownServerError, kerr.ShareSessionNotFound, kerr.InvalidShareSessionEpoch, kerr.FencedLeaderEpoch:
@@ -211,7 +217,8 @@ func (m *Member) partitionsByLeader() map[int32][]partition {
 	return maps.Clone(m.byLeader)
 }
 
-// findLeaders renews the leaders if they are in doubt. If that fails, the known ones stay.
+// findLeaders refreshes the partition leaders if they may be stale. If that fails, it keeps the
+// known ones.
 func (m *Member) findLeaders(ctx context.Context, timeout time.Duration) {
 	if !m.stale || time.Since(m.lookedUp) < retryBackoff {
 		return

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Producer is a producer that the leader of a partition remembers.
+// Producer is a producer for which the leader of a partition holds state.
 type Producer struct {
 	kadm.DescribedProducer
 	TxnID   string

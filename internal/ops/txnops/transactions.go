@@ -1,4 +1,5 @@
-// Package txnops describes and ends transactions.
+// Package txnops lists and describes transactions and producers, finds hanging transactions, and
+// aborts a transaction by fencing its producer.
 package txnops
 
 import (
@@ -87,7 +88,7 @@ func NewTransaction(d kadm.DescribedTransaction) Transaction {
 	return t
 }
 
-// Fence refuses the producer of a transactional id from now on, which aborts its open transaction.
+// Fence fences the current producer of a transactional id, which aborts its open transaction.
 func Fence(ctx context.Context, c ops.Client, t Transaction) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = &t.ID, int32(t.Timeout.Milliseconds())
@@ -108,7 +109,7 @@ func Fence(ctx context.Context, c ops.Client, t Transaction) error {
 	return nil
 }
 
-// Abort is Fence as a change.
+// Abort returns Fence as a change.
 func Abort(c ops.Client, t Transaction) ops.Change {
 	return ops.Change{
 		Losses: ops.KnownLosses(fmt.Sprintf("%s: producer %d will be fenced, and its transaction (%s, %s) will be aborted",

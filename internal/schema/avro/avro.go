@@ -1,9 +1,11 @@
-// Package avro is the Avro format: it parses and prints schemas as Java's library does, compares
-// them by the rules of schema resolution, and turns records into JSON and back.
+// Package avro implements the Avro schema format. It parses and prints schemas as the Java library
+// does, checks compatibility by the rules of schema resolution, and converts records to and from
+// JSON.
 //
-// Records go straight between bytes and JSON text, not through twmb/avro, which the tests compare
-// with. That library builds Go values, hundreds of bytes for one byte of untrusted input, and it
-// writes a map in random order, which would send equal keys to different partitions.
+// Records are converted directly between bytes and JSON text, not through twmb/avro, which the
+// tests use as a reference. That library builds Go values, which can take hundreds of bytes for one
+// byte of untrusted input. It also writes maps in random order, which would send equal keys to
+// different partitions.
 package avro
 
 import (
@@ -54,12 +56,12 @@ func (n name) String() string {
 // node is an Avro type. All uses of a named type share one node.
 type node struct {
 	kind  kind             // "" for a name that is used but not yet defined
-	props []jsontree.Value // the members that Avro gives no meaning, logicalType among them
+	props []jsontree.Value // attributes that are not reserved, including logicalType
 
 	name     name // of a record, an enum or a fixed
 	aliases  []name
 	doc      *jsontree.Value
-	imported bool // a reference defines it
+	imported bool // defined by a referenced schema
 	isError  bool // a record that was written as "error"
 
 	fields         []field
@@ -67,7 +69,7 @@ type node struct {
 	defaultValue   *jsontree.Value // an enum's default
 	branches       []*node
 	index          map[string]int           // of fields, symbols or branches, by name
-	branchesByKind [jsontree.Object + 1]int // for each kind of JSON value, the union branches that look like it
+	branchesByKind [jsontree.Object + 1]int // number of union branches for each kind of JSON value
 	item           *node                    // of an array or a map
 	size           int                      // of a fixed
 
@@ -112,7 +114,7 @@ func (n *node) jsonKind() jsontree.Kind {
 	return jsontree.String
 }
 
-// String names a type in a message.
+// String describes the type for an error message.
 func (n *node) String() string {
 	switch {
 	case n.isNamed():
@@ -155,7 +157,8 @@ func Parse(src schema.Source) (schema.Schema, error) {
 		return nil, err
 	}
 	s := &parsed{root: root, names: p.names}
-	// A type that is used before its definition is printed at that use, which can nest it deeper.
+	// A type that is used before its definition is printed at that use, which can increase the
+	// nesting depth.
 	if src.IsNew && len(p.forwardRefs) > 0 {
 		if _, err := jsontree.Parse([]byte(s.Text(schema.FormStored)), schema.MaxDepth); err != nil {
 			return nil, fmt.Errorf("the schema uses types before it defines them; with each definition moved to its "+

@@ -182,7 +182,7 @@ func TestCompatibilityRules(t *testing.T) {
 	enum := func(rest string) string { return "{'type':'enum','name':'E','symbols':" + rest + "}" }
 	node := func(more ...string) string { return record("N", append(more, member("next", "['null','N']"))...) }
 	renamed := "{'type':'record','name':'b.New','aliases':['a.Old'],'fields':[]}"
-	for _, c := range [][3]string{ // reader, writer, refusals
+	for _, c := range [][3]string{ // reader, writer, incompatibilities
 		{lines("'double'"), lines("'int'"), ""},
 		{lines("'int'"), lines("'long'"), "TYPE_MISMATCH Order.lines[].qty"},
 		{lines("'long'"), lines("['null','long']"), "TYPE_MISMATCH Order.lines[].qty"},
@@ -213,8 +213,9 @@ func TestCompatibilityRules(t *testing.T) {
 	}
 }
 
-// While x.A is compared, x.B passes on the assumption that x.A does. Then x.A fails, and the union
-// is saved by y.A. The field b, of type x.B, must not pass on what was assumed.
+// While x.A is being compared, x.B passes on the assumption that x.A is compatible. Then x.A fails,
+// but the union still passes through y.A. The field b, of type x.B, must not reuse the result that
+// was based on the assumption.
 func TestFailedUnionBranchDiscardsAssumedResults(t *testing.T) {
 	a := func(more ...string) string {
 		b := member("b", record("x.B", member("a", "['null','x.A']")))
@@ -227,7 +228,8 @@ func TestFailedUnionBranchDiscardsAssumedResults(t *testing.T) {
 	}
 }
 
-// exponentialSchema is a union of records; each holds the one before it twice, so the last has 2^n leaves.
+// exponentialSchema returns a union of records in which each record contains the previous one
+// twice, so the last has 2^n leaves.
 func exponentialSchema(n int, leaf string) string {
 	types := []string{record("T0", member("a", leaf))}
 	for i := range n {
@@ -283,8 +285,8 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// aliasMatchesSiblingField reports whether a field has an alias that is the name of another field of
-// its record. Java then cannot read the schema's own data.
+// aliasMatchesSiblingField reports whether a field has an alias that is the name of another field
+// of its record. Java cannot read data written with such a schema, even with the same schema.
 func aliasMatchesSiblingField(s schema.Schema) bool {
 	for _, n := range s.(*parsed).names {
 		for _, f := range n.fields {

@@ -11,13 +11,14 @@ import (
 	"github.com/karstlog/karst/internal/schema/internal/jsontree"
 )
 
-// CheckCanRead applies the specification's rules of schema resolution. The rules have the names that
-// Java's library gives them; a path reads like Order.lines[].amount.
+// CheckCanRead applies the specification's rules of schema resolution. The rules have the same
+// names as in the Java library, and a path looks like Order.lines[].amount.
 func (s *parsed) CheckCanRead(old schema.Schema, _ schema.Policy) ([]schema.Incompatibility, error) {
 	return s.compare(old, comparison{})
 }
 
-// Warnings implements schema.WarningChecker. Schema resolution does not look at logical types.
+// Warnings implements schema.WarningChecker. It covers logical types, which schema resolution
+// ignores.
 func (s *parsed) Warnings(earlier schema.Schema) []string {
 	return compare.Warnings(s.compare(earlier, comparison{withWarnings: true}))
 }
@@ -32,7 +33,7 @@ func (s *parsed) compare(old schema.Schema, c comparison) ([]schema.Incompatibil
 
 type comparison struct {
 	compare.State[*node]
-	withWarnings bool // also refuse what only deserves a warning
+	withWarnings bool // also report changes that only deserve a warning
 }
 
 func (c *comparison) checkReadable(r, w *node) (found compare.Incompatibilities) {
@@ -62,8 +63,8 @@ func (c *comparison) checkReadable(r, w *node) (found compare.Incompatibilities)
 	return nil
 }
 
-// changesMeaning reports whether the reader's logical type makes another value of the writer's, or
-// cannot hold it.
+// changesMeaning reports whether the reader's logical type interprets the writer's value
+// differently, or cannot represent it.
 func changesMeaning(r, w *node) bool {
 	if r.isDecimal() || w.isDecimal() {
 		return r.logical != w.logical || r.scale != w.scale || r.precision < w.precision
@@ -99,7 +100,8 @@ func (c *comparison) sameName(r, w *node) bool {
 }
 
 func (c *comparison) compareWithAnyBranch(r, w *node) compare.Incompatibilities {
-	// Most often the branch has kept its name, and a union of thousands need not be searched.
+	// Usually the branch has kept its name, which avoids searching a union with thousands of
+	// branches.
 	if i, ok := r.index[w.branchName()]; ok {
 		if found := c.checkReadable(r.branches[i], w); len(found) == 0 || c.withWarnings {
 			return found

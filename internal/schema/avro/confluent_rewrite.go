@@ -10,16 +10,18 @@ import (
 	"github.com/karstlog/karst/internal/util/javanum"
 )
 
-// rewriteLevel says how many of the changes of Confluent's registry a printer makes. That registry
-// stores its own print of a schema, and clients still send the original. Each includes the earlier.
+// rewriteLevel selects which of the rewrites of Confluent's registry a printer applies. That
+// registry reprints a schema before storing it, while clients keep sending the original. Each level
+// includes the rewrites of the lower levels.
 type rewriteLevel uint8
 
 const (
 	rewriteNone rewriteLevel = iota
-	// rewriteJava reads fractions as doubles, and prints an alias without a namespace as a short name.
+	// rewriteJava converts fractions to doubles, and prints an alias without a namespace as a short
+	// name.
 	rewriteJava
-	// rewriteNormalize drops a type's empty doc, turns an error into a record, and converts a default
-	// to its field's type.
+	// rewriteNormalize drops a type's empty doc, turns an error type into a record, and converts a
+	// default to its field's type.
 	rewriteNormalize
 	// rewriteLossy drops empty namespaces, and the defaults that cannot be converted.
 	rewriteLossy
@@ -49,7 +51,8 @@ func (r rewriteLevel) properties(props []jsontree.Value) []jsontree.Value {
 	return asJavaValue(jsontree.Value{Items: props}, &node{}).Items
 }
 
-// hasStringFloatDefault reports whether Java reads the default as a number already when it parses.
+// hasStringFloatDefault reports whether a float or double field has a string as its default. Java
+// converts such a default to a number while it parses the schema.
 func (f *field) hasStringFloatDefault() bool {
 	return f.defaultValue.Kind == jsontree.String && f.typ.isFloating()
 }
@@ -80,7 +83,8 @@ func javaCanConvert(v *jsontree.Value, n *node) bool {
 	return v.Kind != jsontree.String || n.jsonKind() == v.Kind
 }
 
-// asJavaValue returns a copy of v as Java holds a value of the type n. An empty node is any type.
+// asJavaValue returns a copy of v as Java represents a value of the type n. An empty node means any
+// type.
 func asJavaValue(v jsontree.Value, n *node) jsontree.Value {
 	switch n = n.firstBranch(); {
 	case v.Kind == jsontree.Number && n.kind == kindFloat:

@@ -10,13 +10,13 @@ import (
 	"github.com/karstlog/karst/internal/util/javanum"
 )
 
-// isBigDecimal reports whether each value has a scale of its own. Its bytes then hold the unscaled
-// number as Avro's bytes, and the scale as an int.
+// isBigDecimal reports whether the type is big-decimal, in which each value has its own scale. A
+// value consists of the unscaled number as Avro bytes, followed by the scale as an int.
 func (n *node) isBigDecimal() bool { return n.logical == "big-decimal" && n.kind == kindBytes }
 
 func (n *node) isDecimal() bool { return n.precision > 0 || n.isBigDecimal() }
 
-// decimalBytes encodes a number, or the text of one. It never rounds.
+// decimalBytes encodes a JSON number, or a string that contains one, as a decimal. It never rounds.
 func (n *node) decimalBytes(v *jsontree.Value) ([]byte, fieldError) {
 	number, err := jsontree.Parse([]byte(v.Text), 0)
 	if err != nil || number.Kind != jsontree.Number {
@@ -36,7 +36,7 @@ func (n *node) decimalBytes(v *jsontree.Value) ([]byte, fieldError) {
 func bigDecimalBytes(number *jsontree.Value) ([]byte, fieldError) {
 	mantissa, power, _ := strings.Cut(strings.ToLower(number.Text), "e")
 	whole, fraction, _ := strings.Cut(mantissa, ".")
-	exponent, _ := strconv.ParseInt(power, 10, 48) // 0 for none, and the nearest if out of range
+	exponent, _ := strconv.ParseInt(power, 10, 48) // 0 if absent; clamped if out of range
 	scale := int64(len(fraction)) - exponent
 	if int64(int32(scale)) != scale {
 		return nil, jsontree.Errorf("the exponent of %s is too large for a big-decimal", number.Summary())
@@ -48,7 +48,7 @@ func bigDecimalBytes(number *jsontree.Value) ([]byte, fieldError) {
 	return e.out, nil
 }
 
-// checkPrecision refuses the bytes of a decimal that has too many digits.
+// checkPrecision rejects the bytes of a decimal that has more digits than the type's precision.
 func (n *node) checkPrecision(v *jsontree.Value, b []byte) fieldError {
 	if len(b) > maxPrecision || len(strings.TrimPrefix(formatDecimal(b, 0), "-")) > n.precision {
 		return jsontree.Errorf("the string %s is read as the raw bytes of a decimal, and the result has more "+
@@ -73,7 +73,7 @@ func twosComplement(i *big.Int, size int) []byte {
 
 func (d *decoder) bigDecimal(b []byte) fieldError {
 	inner := decoder{in: b}
-	unscaled, _ := inner.lengthPrefixed(false) // empty after a fault
+	unscaled, _ := inner.lengthPrefixed(false) // empty after an error
 	scale, n := binary.Varint(inner.in)
 	switch {
 	case len(unscaled) == 0 || n <= 0 || n < len(inner.in) || int64(int32(scale)) != scale:

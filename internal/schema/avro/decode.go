@@ -16,8 +16,8 @@ import (
 )
 
 // Nulls and records take no bytes, so ten bytes can declare an array of 2^60 values, and field
-// names can make the JSON far larger than the record. These bounds tie the work to the record's
-// size.
+// names can make the JSON far larger than the record. These limits keep the work proportional to
+// the record's size.
 const (
 	baseValues    = 4096
 	valuesPerByte = 32

@@ -13,11 +13,13 @@ import (
 	"github.com/karstlog/karst/internal/schema/internal/jsontree"
 )
 
-// Encode reads what Decode prints. It also takes a union's value as {"branch": value}, a decimal as
-// a number, and a date or a timestamp as RFC 3339 text. A field that is left out gets its default.
+// Encode accepts the JSON that Decode prints. It also accepts a union value as {"branch": value}, a
+// decimal as a number, and a date or a timestamp as RFC 3339 text. An omitted field gets its
+// default.
 func (s *parsed) Encode(json []byte, _ string) (schema.Payload, error) { return s.encode(json, false) }
 
-// EncodeStandard implements schema.StandardEncoder: text for a decimal is its bytes, so "12" is 0x3132.
+// EncodeStandard implements schema.StandardEncoder. A string for a decimal holds its raw bytes, so
+// "12" is 0x3132.
 func (s *parsed) EncodeStandard(json []byte) (schema.Payload, error) { return s.encode(json, true) }
 
 func (s *parsed) encode(json []byte, standard bool) (schema.Payload, error) {
@@ -33,10 +35,10 @@ func (s *parsed) encode(json []byte, standard bool) (schema.Payload, error) {
 		return schema.Payload{}, f.Err()
 	}
 	p := schema.Payload{Bytes: e.out}
-	return p, s.Validate(p) // a record beyond the decoder's limits could not be shown later
+	return p, s.Validate(p) // a record beyond the decoder's limits would be unreadable
 }
 
-// encodeMode says whether the JSON being encoded is a record or a schema's default.
+// encodeMode indicates whether the JSON being encoded is a record or a default from the schema.
 type encodeMode uint8
 
 const (
@@ -108,7 +110,7 @@ func (e *encoder) value(n *node, v *jsontree.Value) fieldError {
 	return nil
 }
 
-// fits reports whether the kind of v can stand for a value of n.
+// fits reports whether the JSON kind of v can represent a value of the type n.
 func (e *encoder) fits(n *node, v *jsontree.Value) bool {
 	switch {
 	case n.kind == kindUnion || v.Kind == n.jsonKind():
@@ -279,8 +281,8 @@ func (e *encoder) arrayOrMap(n *node, v *jsontree.Value) fieldError {
 }
 
 // union encodes v as a union. It uses the branch that v names, or else the best-ranked branch that
-// can hold v. Two such branches are a fault, unless both are plain numbers: the choice then changes
-// no value. A default takes the first.
+// can hold v. A tie between two branches is an error, unless both are plain numbers, in which case
+// the choice does not change the value. A default uses the first such branch.
 func (e *encoder) union(n *node, v *jsontree.Value) fieldError {
 	var fieldErrs []fieldError
 	try := func(i int, v *jsontree.Value) bool {
@@ -328,7 +330,7 @@ func (e *encoder) union(n *node, v *jsontree.Value) fieldError {
 
 func (n *node) isPlainNumber() bool { return n.jsonKind() == jsontree.Number && n.logical == "" }
 
-// The ranks of a union's branch for a value, the best first.
+// The ranks of a union branch for a value, from best to worst.
 const (
 	rankUsual      = iota // Decode prints the branch as this kind of JSON value
 	rankNearDouble        // the number is printed the same, but its binary value differs
@@ -339,7 +341,7 @@ const (
 	ranks
 )
 
-// rankBranch says how well a union's branch suits a value. A branch that would round a number ranks
+// rankBranch ranks how well a union branch suits a value. A branch that would round a number ranks
 // below one that would not.
 func (e *encoder) rankBranch(union *node, i int, v *jsontree.Value) int {
 	branch := union.branches[i]
@@ -357,7 +359,7 @@ func (e *encoder) rankBranch(union *node, i int, v *jsontree.Value) int {
 		kept := jsontree.Value{Text: strconv.FormatFloat(f, 'e', digits, bits)}
 		return kept.Decimal() == v.Decimal()
 	}
-	const allDigits = 767 // of any double
+	const allDigits = 767 // maximum significant digits of a double
 	switch {
 	case err != nil || !printsAsGiven(-1):
 		return rounded

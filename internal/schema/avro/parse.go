@@ -17,7 +17,8 @@ const (
 	// maxNameBytes limits the length of a name and of a namespace, because every type in a
 	// namespace repeats it.
 	maxNameBytes = 1024
-	// maxPrecision is the most digits of a decimal, as in PostgreSQL. Wider ones count as bytes.
+	// maxPrecision is the maximum number of digits of a decimal, as in PostgreSQL. A wider decimal
+	// is treated as plain bytes.
 	maxPrecision = 1000
 )
 
@@ -25,7 +26,7 @@ type parser struct {
 	names    map[name]*node
 	imported bool // the text being parsed is a referenced schema
 
-	// These are from schema.Source, once the references are parsed.
+	// These are copied from schema.Source after the references have been parsed.
 	isNew, lax bool
 	previous   *parsed
 
@@ -251,7 +252,7 @@ func (p *parser) defineNamedType(n *node, v *jsontree.Value, space string) (*nod
 		return nil, fmt.Errorf("%s: %w", n, err)
 	case earlier == nil:
 		return n, nil
-	case !sameDefinition(earlier, n): // two references may each spell out a type that they share
+	case !sameDefinition(earlier, n): // two references may each define the same type inline
 		return nil, fmt.Errorf("%s is already defined differently in a referenced schema", n)
 	}
 	return earlier, nil
@@ -424,7 +425,7 @@ func (p *parser) finish() error {
 func (p *parser) toleratesDefault(e *encoder, record *node, f *field) bool {
 	if f.hasStringFloatDefault() {
 		_, ok := javaDouble(f.defaultValue.Text)
-		return ok // else no Java client could parse the schema
+		return ok // otherwise no Java client could parse the schema
 	}
 	if p.lax || p.previous == nil {
 		return p.lax

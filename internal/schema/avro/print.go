@@ -13,7 +13,7 @@ type printer struct {
 	out     []byte
 	style   jsontree.Style
 	rewrite rewriteLevel
-	expand  bool // define the types of references too
+	expand  bool // also inline the types of references
 	names   map[name]*node
 	defined map[*node]bool
 }

@@ -168,7 +168,8 @@ func TestDecimalGivenAsBytesMustFitPrecision(t *testing.T) {
 	}
 }
 
-// The work on a record grows with its size, whatever its lengths and its schema claim.
+// The work on a record is proportional to its size, regardless of the lengths that it declares and
+// of its schema.
 func TestMalformedPayloadIsRejectedWithBoundedWork(t *testing.T) {
 	const huge = "\xfe\xff\xff\xff\xff\xff\xff\xff\x7f"
 	for _, c := range [][3]string{
@@ -211,8 +212,8 @@ func TestValidateDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// drawAll draws a value of everything as the other library takes it. A map has at most one entry,
-// so that its bytes are fixed.
+// drawAll generates a value of allTypesSchema in the form that twmb/avro accepts. A map has at most
+// one entry, so that its encoding is deterministic.
 func drawAll(t *rapid.T, depth int) map[string]any {
 	key := rapid.SampledFrom([]string{"k", "string", "map", "null"})
 	someMap := rapid.MapOfN(key, rapid.String(), 0, 1)
@@ -240,7 +241,7 @@ func drawAll(t *rapid.T, depth int) map[string]any {
 	}
 }
 
-// An Avro record comes back from its JSON byte for byte; a decimal is never rounded.
+// An Avro record survives a round trip through JSON byte for byte; a decimal is never rounded.
 func TestThirdPartyLibraryRecordsRoundTripExactly(t *testing.T) {
 	s, other := parse(t, allTypesSchema), twmb.MustParse(quoted(allTypesSchema))
 	rapid.Check(t, func(t *rapid.T) {
@@ -258,7 +259,8 @@ func TestThirdPartyLibraryRecordsRoundTripExactly(t *testing.T) {
 	})
 }
 
-// The reasons why records do not go through the library. When this fails, think again.
+// This test documents why records are not converted with twmb/avro. If it fails, reconsider using
+// the library.
 func TestThirdPartyLibraryLimitationsStillApply(t *testing.T) {
 	encodings, maps := map[string]bool{}, twmb.MustParse(quoted(texts))
 	for i := 0; len(encodings) < 2; i++ {
@@ -297,7 +299,7 @@ func FuzzDecode(f *testing.F) {
 		} else if err != nil {
 			return
 		}
-		if _, err := s.Encode(json, ""); err != nil && !strings.Contains(err.Error(), "decimal") { // past its precision
+		if _, err := s.Encode(json, ""); err != nil && !strings.Contains(err.Error(), "decimal") { // it may exceed its precision
 			t.Fatalf("%s is not read back: %v", json, err)
 		}
 	})

@@ -1,4 +1,5 @@
-// Package formats is the one place that knows all schema formats.
+// Package formats dispatches to the Avro, Protobuf and JSON Schema implementations by schema type.
+// It is the only package that depends on all of them.
 package formats
 
 import (
@@ -37,8 +38,9 @@ func Parse(src schema.Source) (schema.Schema, error) {
 	return s, nil
 }
 
-// CheckCanRead returns why reader cannot read data written with writer, also if their formats differ.
-// BACKWARD is Reads(new, old), and FORWARD is Reads(old, new).
+// CheckCanRead returns the reasons why reader cannot read data written with writer, even if their
+// formats differ. BACKWARD compatibility is CheckCanRead(new, old), and FORWARD is
+// CheckCanRead(old, new).
 func CheckCanRead(reader, writer schema.Schema, p schema.Policy) ([]schema.Incompatibility, error) {
 	if reader.Type() != writer.Type() {
 		message := fmt.Sprintf("the reader schema is %s but the writer schema is %s; changing the schema type "+

@@ -53,13 +53,14 @@ func TestSchemaIsRejectedIfStoredTextExceedsLimit(t *testing.T) {
 	}
 }
 
-// recordedResult is a line of the files with Confluent's verdicts: a pair, or a row of a grid.
+// recordedResult is a line of the files with Confluent's compatibility results: a pair of schemas,
+// or a row of a grid.
 type recordedResult struct {
 	Type              schema.Type
 	Name, Old, New    string
 	Backward, Forward bool
 	Schema            string
-	Reads             string // for each row of its type: 1 if this one reads it, 0 if not, ? if open
+	Reads             string // per row of its type: 1 if this schema can read it, 0 if not, ? if unspecified
 }
 
 func readRecorded(t *testing.T, path string) (rows []recordedResult) {
@@ -78,8 +79,8 @@ func readRecorded(t *testing.T, path string) (rows []recordedResult) {
 	return rows
 }
 
-// The files have the verdicts that Confluent's Schema Registry 8.3.1 gave. A "?" is left open,
-// because that registry does not compare a field that moves into or out of a oneof.
+// The files contain the results of Confluent's Schema Registry 8.3.1. A "?" is not checked, because
+// that registry does not compare a field that moves into or out of a oneof.
 func TestCompatibilityMatchesConfluentResults(t *testing.T) {
 	results := 0
 	check := func(reader, writer schema.Schema, want bool) {

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/internal/schema/internal/jsontree"
 )
 
-// Indent returns a stored text as people read it. It is still the same schema.
+// Indent formats a stored schema text for display. The result is still the same schema.
 func Indent(text string) string {
 	v, err := jsontree.Parse([]byte(text), schema.MaxDepth)
 	if err != nil {
@@ -17,8 +17,8 @@ func Indent(text string) string {
 	return string(v.AppendIndented(nil, 0))
 }
 
-// DetectType returns the format of a text, also of one with mistakes. It returns "" if it cannot tell:
-// {"type": "string"} is both Avro and JSON Schema.
+// DetectType returns the format of a schema text, even if the text has errors. It returns "" if the
+// text is ambiguous: {"type": "string"} is both Avro and JSON Schema.
 func DetectType(text string) schema.Type {
 	v, err := jsontree.Parse([]byte(text), schema.MaxDepth)
 	if err == nil {

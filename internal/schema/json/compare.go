@@ -9,9 +9,9 @@ import (
 	"github.com/karstlog/karst/internal/schema/internal/jsontree"
 )
 
-// CheckCanRead compares structure, with the verdicts of Confluent's registry. It does not decide whether
-// one schema accepts all values of another: it refuses some harmless changes, such as const to
-// enum, and leaves some keywords to Warnings.
+// CheckCanRead compares the structure of the schemas, with the same results as Confluent's
+// registry. It does not decide whether one schema accepts all values of another: it rejects some
+// harmless changes, such as const to enum, and leaves some keywords to Warnings.
 func (s *parsed) CheckCanRead(old schema.Schema, p schema.Policy) ([]schema.Incompatibility, error) {
 	return s.compare(old, comparison{lenient: p == schema.PolicyLenient})
 }
@@ -32,7 +32,7 @@ type comparison struct {
 	compare.State[*shape]
 	shapes       shapes
 	lenient      bool
-	withWarnings bool // also refuse what only deserves a warning
+	withWarnings bool // also report changes that only deserve a warning
 }
 
 func (c *comparison) compareNodes(r, w *node) incompatibilities {
@@ -73,8 +73,8 @@ func (c *comparison) rejectTypeChange(r, w *shape) incompatibilities {
 }
 
 // checkAnyPairReadable passes if any of the readers can read any of the writers. Otherwise it
-// prefers the refusals of a pair from the same family, which are more informative than those that
-// the function unlike returns.
+// prefers the incompatibilities of a pair from the same family, which are more informative than
+// those that the function unlike returns.
 func (c *comparison) checkAnyPairReadable(readers, writers []*shape, unlike func() incompatibilities) incompatibilities {
 	var nearest incompatibilities
 	for _, r := range readers {
@@ -221,7 +221,7 @@ func (c *comparison) compareBounds(r, w *node, of jsontree.Kind) (found incompat
 }
 
 // compareContains compares minContains and maxContains. Confluent's registry does so in every
-// draft, and from 2019 on it takes "contains" to imply a minimum of 1.
+// draft, and from draft 2019-09 it treats "contains" as implying a minimum of 1.
 func (c *comparison) compareContains(r, w *node) incompatibilities {
 	counts := func(n *node) *node {
 		c.AddSteps(len(n.text.Items) / 16)

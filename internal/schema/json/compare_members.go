@@ -186,7 +186,7 @@ func (c *comparison) compareDependents(r, w *objectRules) (found incompatibiliti
 	for _, d := range w.dependents {
 		c.AddSteps(1 + len(d.required))
 		if d.schema != nil {
-			schemas[d.name] = append(schemas[d.name], d.schema) // two keywords may give one each
+			schemas[d.name] = append(schemas[d.name], d.schema) // two keywords may each define one
 		}
 		for _, name := range d.required {
 			requires[[2]string{d.name, name}] = true

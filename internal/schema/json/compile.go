@@ -20,7 +20,7 @@ type compiler struct {
 	queue             []compileTask // every node, in the order in which they are filled
 	patterns          map[string]*pattern
 	patternSize       int
-	backtrackingBytes int // of the patterns that need backtracking
+	backtrackingBytes int // total size of the patterns that need backtracking
 	unenforced        map[string]bool
 	at                int   // index of the current task
 	err               error // the first error
@@ -138,7 +138,7 @@ func (c *compiler) compileNode(n *node, v *jsontree.Value) {
 	d := n.resource.draft
 	if ref := v.Get("$ref"); ref != nil {
 		n.ref = c.ref(ref, n.resource)
-		if d <= 7 { // before 2019, the other keywords beside $ref do not count
+		if d <= 7 { // before draft 2019-09, siblings of $ref are ignored
 			c.noteRefSiblings(v, d)
 			return
 		}
@@ -160,7 +160,7 @@ func (c *compiler) compileNode(n *node, v *jsontree.Value) {
 	}
 }
 
-// noteRefSiblings names the rules that a $ref hides.
+// noteRefSiblings records the constraints next to a $ref as unenforced.
 func (c *compiler) noteRefSiblings(v *jsontree.Value, d draft) {
 	for i := range v.Items {
 		if name := v.Items[i].Name; isConstraint(name) {
@@ -169,7 +169,7 @@ func (c *compiler) noteRefSiblings(v *jsontree.Value, d draft) {
 	}
 }
 
-// isConstraint reports whether a keyword other than $ref can refuse a value in some draft.
+// isConstraint reports whether a keyword other than $ref can reject a value in some draft.
 func isConstraint(keyword string) bool {
 	switch keyword {
 	case "type", "enum", "multipleOf", "pattern", "format", "allOf", "anyOf", "oneOf", "not", "items", "additionalItems",

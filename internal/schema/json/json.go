@@ -1,9 +1,11 @@
-// Package jsonschema is the format JSON Schema, drafts 4, 6, 7, 2019-09 and 2020-12. It parses,
-// compares as Confluent's registry does, and validates records.
+// Package jsonschema implements the JSON Schema format, for drafts 4, 6, 7, 2019-09 and 2020-12. It
+// compiles a schema into a graph of nodes, checks compatibility as Confluent's registry does, and
+// validates records.
 //
-// Validation runs on the graph that the comparison needs anyway, not in google/jsonschema-go, which
-// the tests compare with. That library refuses 19.99 as a multiple of 0.01, and under a recursive
-// oneOf its work doubles with each level of a valid record. The broker runs this on every record.
+// Validation runs on the graph that the compatibility check needs anyway, not in
+// google/jsonschema-go, which the tests use as a reference. That library rejects 19.99 as a
+// multiple of 0.01, and under a recursive oneOf its work doubles with each level of a valid record.
+// The broker runs the validation on every record.
 package jsonschema
 
 import (
@@ -16,15 +18,16 @@ import (
 	"github.com/karstlog/karst/internal/util/javanum"
 )
 
-// node is a schema or a subschema, the same for all drafts. An absent keyword is nil.
+// node is a compiled schema or subschema, with the same representation for all drafts. An absent
+// keyword is nil.
 type node struct {
-	never      bool // the schema false
+	never      bool // the boolean schema false
 	hasDefault bool
 	resource   *resource
 	text       *jsontree.Value
 
-	defaultValue *jsontree.Value // the default, where it counts
-	// A format, and a metaschema that the node stands for, are not enforced.
+	defaultValue *jsontree.Value // the default; nil if the draft ignores it
+	// Formats and references to a metaschema are not enforced.
 	hasFormat, isMetaschema bool
 
 	ref     *node
@@ -96,13 +99,13 @@ type bound struct {
 }
 
 type boundKind struct {
-	of        jsontree.Kind // it applies to these values; Null for minContains and maxContains
+	of        jsontree.Kind // the kind of value it limits; Null for minContains and maxContains
 	sign      int           // 1 for an upper bound, -1 for a lower one
 	exclusive bool
-	rule      string // begins the name of a refusal
+	rule      string // prefix of the incompatibility's rule name
 }
 
-// isAlias reports whether n only stands for the schema that it refers to.
+// isAlias reports whether n consists only of a reference to another schema.
 func (n *node) isAlias() bool {
 	return n.ref != nil && n.types == nil && n.enum == nil && n.constant == nil && n.bounds == nil &&
 		n.multipleOf == nil && n.pattern == nil && n.allOf == nil && n.anyOf == nil && n.oneOf == nil &&
@@ -115,11 +118,11 @@ type parsed struct {
 	nodes int // the number of nodes
 
 	patterns      map[string]*pattern
-	unenforced    map[string]bool       // the other rules that are skipped, in words
+	unenforced    map[string]bool       // descriptions of the other rules that are skipped
 	patternBudget *schema.PatternBudget // nil: patterns that need backtracking are skipped
 }
 
-// Parse parses a JSON Schema. Without $schema it is of draft 7. A $ref resolves only within the
+// Parse parses a JSON Schema. Without $schema, it uses draft 7. A $ref resolves only within the
 // text and its references.
 func Parse(src schema.Source) (schema.Schema, error) {
 	text, err := jsontree.Parse([]byte(src.Text), schema.MaxDepth)
@@ -140,7 +143,7 @@ func (s *parsed) Text(form schema.Form) string {
 	return printed(*s.text, form == schema.FormNormalized)
 }
 
-// Key spells numbers as Confluent's registry stores them, and as Java's clients send them.
+// Key formats numbers as Confluent's registry stores them, and as Java clients send them.
 func (s *parsed) Key(normalize bool) string { return printed(withJavaNumbers(*s.text), normalize) }
 
 func printed(v jsontree.Value, normalize bool) string {

@@ -131,7 +131,7 @@ func TestCompatibilityRules(t *testing.T) {
 		return "{'$ref':'#/" + key + "/a','" + key + "':{'a':" + object("'b':{'$ref':'#/"+key+"/b'}") +
 			",'b':{'oneOf':[{'type':'null'}," + object("'a':{'$ref':'#/"+key+"/a'},'n':"+leaf) + "]}}}"
 	}
-	for _, c := range [][3]string{ // reader, writer, refusals
+	for _, c := range [][3]string{ // reader, writer, incompatibilities
 		{"true", text, ""},
 		{text, "false", ""},
 		{"false", text, "TYPE_CHANGED #"},
@@ -167,7 +167,7 @@ func TestCompatibilityRules(t *testing.T) {
 		{"{'type':['null','string']}", "{'type':['null','string','array']}", "SUM_TYPE_NARROWED #"},
 		{"{'oneOf':[" + text + "," + whole + "]}", "{'anyOf':[" + text + "," + whole + "]}", "COMBINED_TYPE_CHANGED #"},
 		{"{'type':['null','array']}", "{'type':['null','string']}", "COMBINED_TYPE_SUBSCHEMAS_CHANGED #"},
-		// The first branch must give up the partner that it finds first.
+		// The matching must reassign the partner that the first branch initially picks.
 		{"{'anyOf':[" + number + "," + whole + "]}", "{'anyOf':[" + whole + "," + number + "]}", ""},
 		{"{DRAFT2020,'$ref':'#/d','maxLength':3,'d':" + text + "}", text, "TYPE_CHANGED #"},
 		{"{'$ref':'#/d','maxLength':3,'d':" + text + "}", text, ""},
@@ -183,7 +183,7 @@ func TestCompatibilityRules(t *testing.T) {
 func TestUnevaluatedKeywordsCloseContentModel(t *testing.T) {
 	const sealed, ends = "DRAFT2020,'unevaluatedProperties':false", "DRAFT2020,'unevaluatedItems':false"
 	base, first := "'allOf':["+object("'a':"+whole)+"]", "'prefixItems':["+text+"]"
-	for _, c := range [][3]string{ // reader, writer, refusals
+	for _, c := range [][3]string{ // reader, writer, incompatibilities
 		{object("", sealed), object(""), "ADDITIONAL_PROPERTIES_REMOVED #/additionalProperties"},
 		{object(""), object("", sealed), ""},
 		{object("'a':"+text, sealed), object("", sealed), ""},
@@ -216,7 +216,7 @@ func TestLenientCompatibilityPolicy(t *testing.T) {
 	}
 }
 
-// exponentialSchema has n definitions that each use the next one twice.
+// exponentialSchema returns a schema with n definitions, each of which uses the next one twice.
 func exponentialSchema(n int, keyword, leaf string) string {
 	s := "{'$ref':'#/0'"
 	for i := range n {

@@ -18,22 +18,25 @@ const (
 	// maxPatternBytes bounds the parser's memory: \pL alone takes 5 KB. Longer patterns are not
 	// enforced.
 	maxPatternBytes = 16 << 10
-	// maxBacktrackingBytes does the same for all patterns of a schema that need backtracking.
+	// maxBacktrackingBytes is the corresponding limit for the total size of a schema's backtracking
+	// patterns.
 	maxBacktrackingBytes = 64 << 10
 )
 
-// pattern is a regular expression. One that Go cannot compile, such as one that looks ahead, needs
-// backtracking.
+// pattern is a regular expression. A pattern that Go cannot compile, such as one with a lookahead,
+// needs the backtracking engine.
 type pattern struct {
 	text string
 	re   *regexp.Regexp // nil if Go cannot compile it
-	size int            // about the number of its instructions
-	// exact is re with the usual meaning of dots and classes, or nil if that is the same.
-	// Comparisons and upgraded clusters use re.
+	size int            // approximate number of instructions
+	// exact is re with the usual meaning of dots and character classes, or nil if that makes no
+	// difference. Compatibility checks use re, and so does validation while karst.json.confluent is
+	// false, as on upgraded clusters.
 	exact func() *regexp.Regexp
-	// meaningDiffers says that re has another meaning than the pattern, which is therefore not enforced.
+	// meaningDiffers is set if re does not mean the same as the pattern, which is therefore not
+	// enforced.
 	meaningDiffers bool
-	// backtracking stands in for a nil re. It returns nil if the pattern cannot be enforced.
+	// backtracking is used if re is nil. It returns nil if the pattern cannot be enforced.
 	backtracking func() *regexp2.Regexp
 }
 
@@ -77,7 +80,7 @@ func (p *pattern) compileBacktracking() *regexp2.Regexp {
 	return nil
 }
 
-// goSyntax rewrites the escape \u0041, which Go lacks.
+// goSyntax rewrites escapes of the form \u0041, which Go's regexp package does not support.
 func goSyntax(text string) string {
 	var b strings.Builder
 	for i := 0; i < len(text); i++ {

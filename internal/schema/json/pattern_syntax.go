@@ -11,8 +11,9 @@ import (
 var patternToken = lazyregexp.New(`(?s)\\Q.*?(\\E|$)|\\u(?i:d[89ab]..\]?\[?\\ud[c-f])|\\[pP]\{[\w-]+\}|\\x\{|\\.|` +
 	`\(\?[a-zA-Z-]+[:)]|\[:\^?[a-z]+:\]|&&|.`)
 
-// classMembers writes out the escapes that mean other characters in Java. Each text begins with one
-// character and ends with a range, so that a hyphen beside it makes no new range.
+// classMembers expands the escapes that match different characters in Java. Each expansion begins
+// with a single character and ends with a range, so that an adjacent hyphen does not form a new
+// range.
 func classMembers(escape string) string {
 	switch escape {
 	case `\s`:
@@ -35,9 +36,9 @@ func classMembers(escape string) string {
 	return ""
 }
 
-// rewritePattern rewrites the parts of a pattern that the engines here would read otherwise than its
-// author does. It returns false if that cannot be done, as for Java's intersections and unions of
-// classes. forGo says that the engine is Go's, which refuses the escapes that it does not know.
+// rewritePattern rewrites the parts of a pattern that the two engines would interpret differently
+// than the author intended. It returns false if that is impossible, as for Java's intersections and
+// unions of classes. forGo selects Go's engine, which rejects unknown escapes.
 func rewritePattern(text string, forGo bool) (string, bool) {
 	var b strings.Builder
 	dotAll := []bool{false}    // the flag s of each open group
@@ -86,7 +87,8 @@ func rewritePattern(text string, forGo bool) (string, bool) {
 	return b.String(), class < 0
 }
 
-// needsGoEngine reports whether the backtracking engine would take a token for plain characters.
+// needsGoEngine reports whether the backtracking engine would misread a token as literal
+// characters.
 func needsGoEngine(token string) bool {
 	return strings.HasPrefix(token, "[:") || token == `\x{` ||
 		len(token) > 1 && token[0] == '\\' && strings.Contains("CEFHIJKLMNOQRTUVXYgijlmoqy", token[1:2])

@@ -8,7 +8,8 @@ import (
 	"github.com/karstlog/karst/internal/schema"
 )
 
-// withAllPatterns parses a schema for a clock on which each match takes the given time.
+// withAllPatterns parses a schema, and gives it a fake clock on which each match takes the given
+// time.
 func withAllPatterns(t *testing.T, text string, each time.Duration) schema.Schema {
 	var now time.Time
 	return parse(t, text).(schema.JSONSchema).WithAllPatterns(&schema.PatternBudget{Now: func() time.Time {

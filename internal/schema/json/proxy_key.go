@@ -11,7 +11,7 @@ import (
 )
 
 // ProxyKey returns the bytes that Confluent's REST Proxy writes for a JSON key without a schema.
-// They choose the key's partition.
+// These bytes determine the key's partition.
 func ProxyKey(text []byte) ([]byte, error) {
 	v, err := jsontree.ParseAsJackson(text)
 	if err != nil {
@@ -20,8 +20,9 @@ func ProxyKey(text []byte) ([]byte, error) {
 	return v.JacksonBytes(), nil
 }
 
-// EncodeProxyKey follows the proxy through its validator. Up to draft 7, that copies objects into
-// hash maps, adds the defaults of absent properties, and returns doubles as decimals.
+// EncodeProxyKey reproduces the side effects of the REST Proxy's validator. Up to draft 7, that
+// validator copies objects into hash maps, adds the defaults of absent properties, and converts
+// doubles to decimals.
 func (s *parsed) EncodeProxyKey(text []byte) (schema.Payload, error) {
 	v, err := jsontree.ParseAsJackson(text)
 	if err != nil {
@@ -84,7 +85,8 @@ func (c keyCopier) copy(v *jsontree.Value) jsontree.Value {
 	return own
 }
 
-// sortAsHashMap gives members the order of Java's hash map, unless more than eight share a bucket.
+// sortAsHashMap sorts members in the iteration order of Java's HashMap. The order is exact unless
+// more than eight members share a bucket.
 func sortAsHashMap(members []jsontree.Value) {
 	buckets := 16
 	for len(members) > buckets/4*3 {

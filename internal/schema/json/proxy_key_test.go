@@ -11,7 +11,7 @@ import (
 //go:embed testdata/proxy_keys.tsv
 var proxyKeys string
 
-// A JSON key gets the REST Proxy's bytes, unless the cluster is upgraded.
+// A JSON key is encoded to the same bytes as in the REST Proxy, except on an upgraded cluster.
 func TestKeyBytesMatchRESTProxy(t *testing.T) {
 	for line := range strings.Lines(proxyKeys) {
 		if line[0] == '#' {

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/schema/internal/jsontree"
 )
 
-// maxURIBytes bounds an $id with its base, which every $id and $ref below it repeats.
+// maxURIBytes limits the length of a resolved $id, which every $id and $ref below it repeats.
 const maxURIBytes = 2048
 
 // draft is the number or the year of a version of JSON Schema.
@@ -37,7 +37,8 @@ func draftOf(v *jsontree.Value, outer draft) draft {
 	return outer
 }
 
-// resource is a text, or a part of one with an $id: what a $ref names before its "#".
+// resource is a schema document, or a subschema with an $id. It is what the part of a $ref before
+// the "#" identifies.
 type resource struct {
 	uri     *url.URL
 	root    *jsontree.Value
@@ -58,7 +59,8 @@ type catalog struct {
 	members map[*jsontree.Value]map[string]*jsontree.Value // an index of each object on a JSON pointer's path
 }
 
-// addTexts lists the resources of a schema and its references, and returns the schema's own.
+// addTexts registers the resources of a schema and its references, and returns the schema's root
+// resource.
 func (c *catalog) addTexts(text *jsontree.Value, imports []schema.Import) (*resource, error) {
 	main := c.add(&url.URL{Scheme: "schema", Path: "/"}, text, draftOf(text, 7))
 	if err := c.scanForIDs(text, main); err != nil {
@@ -153,8 +155,8 @@ func (c *catalog) registerIDAndAnchors(v *jsontree.Value, r *resource) (*resourc
 	return r, nil
 }
 
-// find returns the schema that a $ref in the resource from names, and the resource that contains
-// it. The schema is nil for a metaschema.
+// find resolves a $ref that occurs in the resource from. It returns the target schema and the
+// resource that contains it. The schema is nil for a metaschema.
 func (c *catalog) find(ref string, from *resource) (*jsontree.Value, *resource, error) {
 	if r := c.byName[ref]; r != nil && !strings.Contains(ref, "#") {
 		return r.root, r, nil

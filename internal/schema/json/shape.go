@@ -20,15 +20,15 @@ const (
 	kindOneOf = "oneOf"
 )
 
-// shape is a schema as the comparison sees it: of exactly one kind. A list of types is an anyOf,
-// and a schema with keywords of several kinds is an allOf.
+// shape is the view of a schema that the compatibility check uses, in which each schema has exactly
+// one kind. A list of types is an anyOf, and a schema with keywords of several kinds is an allOf.
 type shape struct {
 	kind     string
 	node     *node // the node that has the keywords
 	branches []*shape
 }
 
-// target returns the schema that n stands for.
+// target follows aliases, and returns the schema that n resolves to.
 func (n *node) target() *node {
 	for n.isAlias() {
 		n = n.ref
@@ -36,7 +36,7 @@ func (n *node) target() *node {
 	return n
 }
 
-// shapes makes the shape of each node once, so that pairs of them can be recognized.
+// shapes caches the shape of each node, so that a pair of shapes can be recognized by pointer.
 type shapes map[*node]*shape
 
 // shapeOf returns the shape of n. An absent schema allows any value.

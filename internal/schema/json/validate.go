@@ -13,8 +13,8 @@ import (
 	"github.com/karstlog/karst/internal/schema/internal/jsontree"
 )
 
-// A validation's limit of steps, and so its time, grows with the sizes of the schema and the
-// record.
+// The step limit of a validation, and therefore its time, grows with the sizes of the schema and
+// the record.
 const (
 	baseSteps    = 4096
 	stepsPerNode = 8
@@ -25,7 +25,7 @@ const (
 
 type fieldError = *jsontree.FieldError
 
-// Validate enforces all keywords but those of UnenforcedRules.
+// Validate enforces all keywords except those that UnenforcedRules reports.
 func (s *parsed) Validate(p schema.Payload) error {
 	if _, err := schema.CheckValueCount(p.Bytes); err != nil {
 		return err
@@ -56,22 +56,22 @@ func (w *validator) validate(root *node, v *jsontree.Value) error {
 }
 
 type validator struct {
-	steps int // how many are left; below 0, no result counts
+	steps int // steps left; if negative, all results are invalid
 	depth int
 	scope []*resource // enclosing resources that have dynamic anchors, outermost first
-	// openBranches counts the open branches that may fail without failing the record. Several of them
-	// often check the same value against the same definition, so the field known caches those
-	// results.
+	// openBranches counts the branches in progress that may fail without failing the record.
+	// Several of them often check the same value against the same definition, so refResults caches
+	// those results.
 	openBranches int
 	refResults   map[visit]outcome
-	// assumptions counts the skipped rules that were taken to hold. A branch that passes by a guess is
-	// never the reason for a refusal, as under "not".
+	// assumptions counts the unenforced rules that were assumed to hold. A branch that passes only
+	// by assumption never causes a record to be rejected, as it otherwise would under "not".
 	assumptions int
 
 	patternBudget *schema.PatternBudget
 	tooSlow       *pattern
 
-	// If collects is set, objects lists each object with the schemas that it has matched.
+	// If collectObjects is set, objects lists each object with the schemas that it has matched.
 	collectObjects bool
 	objects        []visit
 }
@@ -86,8 +86,8 @@ type visit struct {
 	value  *jsontree.Value
 }
 
-// evaluatedItems says which items of an array or members of an object some keyword has evaluated.
-// It is nil unless an unevaluatedItems or unevaluatedProperties keyword needs it.
+// evaluatedItems marks the items of an array or members of an object that some keyword has
+// evaluated. It is nil unless an unevaluatedItems or unevaluatedProperties keyword needs it.
 type evaluatedItems []bool
 
 func (m evaluatedItems) set(i int) {
@@ -157,7 +157,7 @@ func (w *validator) checkItem(n *node, v *jsontree.Value, i int, seen evaluatedI
 }
 
 // checkBranch validates v like check, for a schema whose failure does not make the whole record
-// invalid. sure says that v matches without a guess.
+// invalid. sure reports that v matches without any assumption.
 func (w *validator) checkBranch(n *node, v *jsontree.Value, seen evaluatedItems) (sure bool, f fieldError) {
 	assumptions, objects := w.assumptions, len(w.objects)
 	w.openBranches++
@@ -176,7 +176,7 @@ func (w *validator) checkKeywords(n *node, v *jsontree.Value, seen evaluatedItem
 	}
 	if f == nil && v.Kind == jsontree.Object && n.object != nil {
 		f = w.checkObject(n.object, v, seen)
-		if w.collectObjects { // the steps are those of looking for absent properties, and of the entry's memory
+		if w.collectObjects { // charge for the search for absent properties and the entry's memory
 			w.objects = append(w.objects, visit{n, v})
 			w.steps -= 16 + len(n.object.properties)*(1+len(v.Items)/64)
 		}
@@ -241,7 +241,8 @@ func (w *validator) key(v *jsontree.Value) string {
 	return string(key)
 }
 
-// mayMatch returns true, and counts a guess, for a pattern that is not enforced.
+// mayMatch reports whether s matches p. If the pattern is not enforced, it returns true and counts
+// an assumption.
 func (w *validator) mayMatch(p *pattern, s string) (matches bool) {
 	switch w.steps -= p.matchCost(s); {
 	case w.steps < 0:
@@ -304,7 +305,7 @@ func (w *validator) checkRef(n *node, v *jsontree.Value, seen evaluatedItems) fi
 	return o.err
 }
 
-// maxRefResults bounds the memory of validator.refResults.
+// maxRefResults limits the number of entries in validator.refResults.
 const maxRefResults = 1 << 14
 
 func (w *validator) checkCombinators(n *node, v *jsontree.Value, seen evaluatedItems) fieldError {
@@ -345,8 +346,8 @@ func (w *validator) checkCombinators(n *node, v *jsontree.Value, seen evaluatedI
 	return then
 }
 
-// countMatchingBranches counts the schemas in list that v surely matches. If it can match none, the
-// fault is the one that lies deepest within v.
+// countMatchingBranches counts the schemas in list that v matches without any assumption. If no
+// schema can match, it returns the error with the longest path within v.
 func (w *validator) countMatchingBranches(list []*node, v *jsontree.Value, seen evaluatedItems, oneIsEnough bool,
 ) (int, fieldError) {
 	passed, depth, possible := 0, 0, false
@@ -483,7 +484,7 @@ func (w *validator) checkMember(o *objectRules, v *jsontree.Value, i int, seen e
 	for j := 0; f == nil && j < len(o.patterns) && w.steps >= 0; j++ {
 		p, before := o.patterns[j], w.assumptions
 		matches := w.mayMatch(p.pattern, name)
-		if w.assumptions > before { // the member is let through
+		if w.assumptions > before { // the pattern is unenforced, so accept the member
 			covered = true
 			seen.set(i)
 		} else if matches {

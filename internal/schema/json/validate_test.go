@@ -72,9 +72,10 @@ func TestValidationIsBounded(t *testing.T) {
 	}
 }
 
-// The reasons why records do not go through the library. When this fails, think again.
+// This test documents why records are not validated with google/jsonschema-go. If it fails,
+// reconsider using the library.
 func TestThirdPartyLibraryLimitationsStillApply(t *testing.T) {
-	// theirs counts allocations as a measure of work.
+	// libraryCost counts the library's allocations as a measure of its work.
 	libraryCost := func(text, record string) (work float64, err error) {
 		var s google.Schema
 		var v any
@@ -121,7 +122,7 @@ func drawValue(t *rapid.T, depth int) any {
 	return members
 }
 
-// drawSchema draws keywords; each ? in them becomes a subschema.
+// drawSchema generates random keywords; each ? in them becomes a subschema.
 func drawSchema(t *rapid.T, depth int) string {
 	keywords := []string{
 		"'type':'integer'", "'type':['object','array']", "'enum':[1,'a',[]]", "'const':{}", "'minimum':1",

@@ -9,10 +9,10 @@ import (
 
 const notCompared = "NOT_COMPARED"
 
-// Warnings implements schema.WarningChecker. It repeats the comparison with the keywords that CheckCanRead leaves
-// out, under the strictest policy that passes.
+// Warnings implements schema.WarningChecker. It repeats the comparison with the keywords that
+// CheckCanRead ignores, under the strictest policy that passes.
 func (s *parsed) Warnings(earlier schema.Schema) []string {
-	rejected, _ := s.CheckCanRead(earlier, schema.PolicyStrict) // an error comes again below
+	rejected, _ := s.CheckCanRead(earlier, schema.PolicyStrict) // the call below returns the same error
 	return compare.Warnings(s.compare(earlier, comparison{lenient: len(rejected) > 0, withWarnings: true}))
 }
 
@@ -20,8 +20,8 @@ func onlyWarnings(found incompatibilities) incompatibilities {
 	return slices.DeleteFunc(slices.Clone(found), func(r schema.Incompatibility) bool { return r.Rule != notCompared })
 }
 
-// compareIgnored names the keywords that decide no verdict, and through which the reader may refuse
-// the writer's records.
+// compareIgnored reports the keywords that do not affect compatibility, but that may make the
+// reader reject the writer's records.
 func (c *comparison) compareIgnored(r, w *shape) (found incompatibilities) {
 	if !c.withWarnings || r.node == nil {
 		return nil

@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/schema"
 )
 
-// comparison finds what a reader cannot read. Messages match by name and fields by number. The
-// rules have the names that Confluent's registry gives them.
+// comparison finds the incompatibilities between a reader and a writer schema. Messages match by
+// name and fields by number. The rules have the same names as in Confluent's registry.
 type comparison struct {
 	reader, writer map[string]message
 	queue          [][2]message // pairs of the reader's and the writer's message, still to compare
@@ -34,11 +34,12 @@ func (s *parsed) CheckCanRead(old schema.Schema, _ schema.Policy) ([]schema.Inco
 	return c.found, nil
 }
 
-// Warnings names the fields that have become required without a refusal.
+// Warnings reports the fields that have become required in a way that the compatibility check
+// accepts.
 func (s *parsed) Warnings(earlier schema.Schema) []string {
 	c, err := s.compare(earlier)
 	if err != nil {
-		return nil // Reads reports it
+		return nil // CheckCanRead reports it
 	}
 	return c.warnings
 }
@@ -123,10 +124,10 @@ func (c *comparison) compareFields(r, w message) {
 	c.checkMovesIntoOneofs(r, writers)
 }
 
-// checkMovesIntoOneofs refuses a oneof with two fields that the writer can set together: the reader
-// would keep only the last.
+// checkMovesIntoOneofs rejects a oneof with two fields that the writer can set together, because
+// the reader would keep only the last.
 func (c *comparison) checkMovesIntoOneofs(r message, writers map[int32]field) {
-	first := map[string]field{} // for each of the reader's oneofs, as the writer has it
+	first := map[string]field{} // the writer's version of the first field of each reader oneof
 	for _, f := range r.Field {
 		rf := field{f, r}
 		wf, ok := writers[f.GetNumber()]
@@ -174,7 +175,7 @@ func (c *comparison) compareField(r, w field) {
 
 // fieldType is what a comparison needs to know about a type.
 type fieldType struct {
-	name    string  // for people
+	name    string  // for error messages
 	kind    string  // scalar, message, group or map
 	class   string  // types of the same class can read each other's data
 	message message // of a message, a group or a map's value
@@ -210,7 +211,7 @@ func (f field) elementType(all map[string]message) fieldType {
 	return fieldType{name: name, kind: "scalar", class: name}
 }
 
-// delimited reports whether a message is encoded as a group. Editions say so with a feature.
+// delimited reports whether a message is encoded as a group. Editions specify that with a feature.
 func (f field) delimited() bool {
 	encoding := cmp.Or(f.GetOptions().GetFeatures().GetMessageEncoding(),
 		f.in.file.GetOptions().GetFeatures().GetMessageEncoding())

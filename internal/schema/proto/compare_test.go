@@ -107,7 +107,8 @@ func TestCompatibilityCheckFollowsImports(t *testing.T) {
 	}
 }
 
-// A message that moves into an import keeps its name, but records can no longer name it.
+// A message that moves into an import keeps its name, but records can no longer refer to it by
+// index.
 func TestMessageMovedToImportCountsAsRemoved(t *testing.T) {
 	reader := mustParse(t, proto3+`import "n"; message M {}`, "n", proto3+"message N {}")
 	if got := compatibilityResult(t, reader, mustParse(t, proto3+"message M {} message N {}")); got != "MESSAGE_REMOVED p.N" {
@@ -115,7 +116,8 @@ func TestMessageMovedToImportCountsAsRemoved(t *testing.T) {
 	}
 }
 
-// One large message of the reader meets a message of its name in each of many packages.
+// One large message of the reader is compared with a message of the same name in each of many
+// packages.
 func TestComparisonIsBounded(t *testing.T) {
 	const packages = 125
 	numbered := func(n int, text string) string {

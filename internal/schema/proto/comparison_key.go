@@ -27,7 +27,7 @@ func keyOf(file *fileProto, s style) string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(printFile(file, s))))
 }
 
-// inKeyOrder puts oneofs and then groups behind the other fields, as Confluent's registry does.
+// inKeyOrder moves oneofs and then groups after the other fields, as Confluent's registry does.
 func inKeyOrder(fields []*fieldProto) []*fieldProto {
 	fields = slices.Clone(fields)
 	sortBy(fields, func(f *fieldProto) int {
@@ -41,8 +41,8 @@ func inKeyOrder(fields []*fieldProto) []*fieldProto {
 	return fields
 }
 
-// canonical gives the options of a key one spelling, whether an import defines them or not:
-// (a) = {b: [0x1]} becomes (a).b = 1. Other styles keep the options as they are.
+// canonical rewrites options into a canonical form for a key, whether or not an import defines
+// them: (a) = {b: [0x1]} becomes (a).b = 1. Other styles leave the options unchanged.
 func (p *printer) canonical(options []string) []string {
 	if !p.key || len(options) == 0 {
 		return options
@@ -65,9 +65,9 @@ func (p *printer) canonical(options []string) []string {
 	return p.flattenOptions("", values)
 }
 
-// flattenOptions returns "path = value" for each scalar in the fields of a message. The elements of a list
-// stay whole if they have several scalars; Confluent's registry makes a list out of the single
-// ones in (a).b.c = 1, (a).b.d = 2.
+// flattenOptions returns "path = value" for each scalar in the fields of a message. List elements
+// with several scalars are not flattened. Those with a single scalar are, because Confluent's
+// registry turns (a).b.c = 1, (a).b.d = 2 into a list of them.
 func (p *printer) flattenOptions(prefix string, fields map[string][]ast.ValueNode) (list []string) {
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		var elements []ast.ValueNode
@@ -96,7 +96,8 @@ func (p *printer) flattenOptions(prefix string, fields map[string][]ast.ValueNod
 
 func leafPath(leaf string) string { return leaf[:strings.IndexByte(leaf, '=')] }
 
-// mergeLeaves counts an option once that the linker has resolved in part, and has also kept whole.
+// mergeLeaves merges resolved and unresolved options. An option that the linker has partly
+// resolved, and has also kept in unresolved form, appears only once.
 func mergeLeaves(resolved, unresolved []string) []string {
 	known := slices.Sorted(slices.Values(unresolved))
 	list := append(slices.DeleteFunc(resolved, func(leaf string) bool {

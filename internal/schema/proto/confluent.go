@@ -11,7 +11,8 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// submittedForm is what Confluent's print of a schema depends on, and our text of it does not show.
+// submittedForm records how a schema was submitted. The text that Confluent's registry stores
+// depends on this, and Karst's text does not show it.
 type submittedForm struct {
 	descriptor bool
 	jsonNames  bool // the descriptor has JSON names that no option has set
@@ -35,8 +36,8 @@ func (s *parsed) LookupKeys(normalize bool) []string {
 	}
 }
 
-// ClosestText implements schema.EquivalenceFinder. A print changes the order and the layout of a text, but it
-// keeps the words and the dots in the names of types.
+// ClosestText implements schema.EquivalenceFinder. Reprinting changes the order and the layout of a
+// text, but preserves its words and the dots in type names, so the texts are compared by those.
 func (s *parsed) ClosestText(texts []string, normalize bool) int {
 	spellings := []map[string]int{countWords(s.text)}
 	if normalize || s.submitted.descriptor {
@@ -71,7 +72,8 @@ func countWords(text string) map[string]int {
 	return counts
 }
 
-// asConfluentStores returns the schema with those changes of Confluent's print that alter its key.
+// asConfluentStores returns the schema with those rewrites of Confluent's registry that change its
+// key.
 func (s *parsed) asConfluentStores(normalize bool) *fileProto {
 	file, implied := proto.CloneOf(s.file), s.origins
 	dropWeakImports(file)
@@ -117,8 +119,9 @@ var lostOptions = []protoreflect.Name{
 	"uninterpreted_option",
 }
 
-// reduceDescriptor leaves what Confluent's registry reads from a descriptor: no edition, no custom
-// options but its own, groups as plain messages, and the extensions of each message together.
+// reduceDescriptor keeps only what Confluent's registry reads from a descriptor. It drops the
+// edition and all custom options except Confluent's, turns groups into plain messages, and puts the
+// extensions of each message together.
 func reduceDescriptor(file *fileProto) {
 	if file.GetSyntax() == "editions" {
 		file.Syntax = nil
@@ -145,12 +148,12 @@ func reduceDescriptor(file *fileProto) {
 	})
 }
 
-// rounded returns a number as Confluent's registry normalizes it: read with 32 bits if those keep
-// its digits, and written with three decimals.
+// rounded returns a number as Confluent's registry normalizes it: parsed as a 32-bit float if that
+// preserves its digits, and printed with three decimals.
 func rounded(f float64) float64 {
 	if float(f, 32) == float(f, 64) {
 		f = float64(float32(f))
 	}
-	f, _ = strconv.ParseFloat(strconv.FormatFloat(f, 'f', 3, 64), 64) // it reads all that it writes
+	f, _ = strconv.ParseFloat(strconv.FormatFloat(f, 'f', 3, 64), 64) // its own output always parses
 	return f
 }

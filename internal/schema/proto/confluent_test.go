@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/schema"
 )
 
-// recording is what the class ProtobufSchema of Confluent 8.3.1 made of one of our schemas.
+// recording is the recorded output of the ProtobufSchema class of Confluent 8.3.1 for one test
+// schema.
 type recording struct {
 	Why, Sent string
 	Normalize bool

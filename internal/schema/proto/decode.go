@@ -18,8 +18,9 @@ import (
 const (
 	anyName  = "google.protobuf.Any"
 	maxNotes = 20
-	// maxGrowth bounds the memory that showing a record takes beyond its own bytes. Two bytes can
-	// be an empty message, which takes messageBytes to hold and is shown with all its fields.
+	// maxGrowth limits the memory that decoding a record uses beyond the record's size. Two bytes
+	// can encode an empty message, which takes messageBytes of memory and is printed with all its
+	// fields.
 	maxGrowth    = 64 << 20
 	messageBytes = 256
 )
@@ -147,7 +148,8 @@ func (r anyOrEmpty) FindMessageByURL(url string) (protoreflect.MessageType, erro
 	return (*emptypb.Empty)(nil).ProtoReflect().Type(), nil
 }
 
-// decodeNotes holds what Decode learns about a record before it builds the messages. It may be nil.
+// decodeNotes holds what Decode learns about a record before it builds the messages. A nil
+// *decodeNotes is valid.
 type decodeNotes struct {
 	growth  int
 	hasAny  bool

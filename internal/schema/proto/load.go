@@ -28,19 +28,20 @@ const (
 	rootFileName   = "default" // the file name of the schema itself
 	descriptorName = "google/protobuf/descriptor.proto"
 	metaName       = "confluent/meta.proto"
-	metaNumber     = 1088 // of each option in that file
+	metaNumber     = 1088 // field number of each option in that file
 
 	maxFullName = 1000       // bytes of a message's full name, which the linker copies for each field
 	maxLinkCost = 50_000_000 // see loader.checkLinkCost; a few seconds
 )
 
-// builtins has the files that serializers import without a reference. As text they cost nothing
-// until they are used, whereas generated packages register themselves at each start.
+// builtins holds the files that serializers import without a reference. As text they cost nothing
+// until they are used, whereas generated packages register themselves at every startup.
 //
 //go:embed builtin.txt
 var builtins string
 
-// descriptorFile is descriptor.proto, which is large, and which the libraries bring along.
+// descriptorFile returns descriptor.proto. It is large, and the Protobuf libraries already include
+// it.
 var descriptorFile = sync.OnceValues(func() (linker.File, *fileProto) {
 	file, _ := linker.NewFileRecursive(descriptorpb.File_google_protobuf_descriptor_proto) // it is valid
 	return file, protodesc.ToFileDescriptorProto(descriptorpb.File_google_protobuf_descriptor_proto)
@@ -179,7 +180,7 @@ func parse(name, text string) (parser.Result, error) {
 		tree.Edition.Edition = edition2023{tree.Edition.Edition}
 	}
 	result, err := parser.ResultFromAST(tree, true, ignoringErrors(
-		"map_entry option should not be set explicitly", // Java prints every map so
+		"map_entry option should not be set explicitly", // Java prints every map this way
 		"first value of enum have numeric value zero",
 		"allow_alias is true but no values are aliases",
 	))
@@ -281,7 +282,7 @@ func isBuiltin(name string) bool {
 	return ok || name == descriptorName
 }
 
-// importError names the imported file that has a fault. It has no Unwrap method, so that a
+// importError identifies the imported file that has an error. It has no Unwrap method, so that a
 // reference that is too large is not reported as the schema being too large.
 type importError struct {
 	name string
@@ -290,9 +291,10 @@ type importError struct {
 
 func (e importError) Error() string { return fmt.Sprintf("in %q: %v", e.name, e.err) }
 
-// checkLinkCost estimates the linker's work before it starts, and refuses too much. The linker
-// looks for each name under each prefix of the package in each visible file, and follows public
-// imports along every way to a file. For each oneof and map, it searches the whole message.
+// checkLinkCost estimates the linker's work in advance, and rejects a schema that would be too
+// expensive. The linker looks up each name under each prefix of the package in each visible file,
+// and follows public imports along every path to a file. For each oneof and map, it searches the
+// whole message.
 func (l *loader) checkLinkCost(file *fileProto, text string) error {
 	files, public := 1, 1
 	for _, name := range file.Dependency {

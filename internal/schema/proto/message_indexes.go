@@ -14,9 +14,10 @@ import (
 	"github.com/karstlog/karst/internal/schema"
 )
 
-// origin says how a text declares a message. A record names its message by position, and Java's
-// deserializer counts only the message blocks of the stored text. So positions are in the order of
-// these values, whereas protoc puts an implied message where its field stands.
+// origin is the way in which a text declares a message. A record identifies its message by index,
+// and Java's deserializer counts only the message blocks of the stored text. Indexes therefore
+// follow the order of these values, whereas protoc puts an implicit message at the position of its
+// field.
 type origin int
 
 const (
@@ -25,15 +26,17 @@ const (
 	groupField
 )
 
-// origins has the messages of a schema and its imports by their full names. It omits message
-// blocks.
+// origins maps the full names of the messages of a schema and its imports to their origin. It omits
+// message blocks.
 type origins map[string]origin
 
-// groupPlaceholderSuffix names the empty message block that holds the position of a group. The print of a
-// descriptor needs one where other messages follow the group, because its sender counts the group.
+// groupPlaceholderSuffix ends the name of the empty message block that reserves the index of a
+// group. A printed descriptor needs such a placeholder where other messages follow the group,
+// because the client that sent the descriptor counts the group.
 const groupPlaceholderSuffix = "_GroupPosition"
 
-// add notes the implied messages of a file, and puts each group in the place that is held for it.
+// add records the implicit messages of a file, and moves each group to the position of its
+// placeholder.
 func (o origins) add(text parser.Result) {
 	file := text.FileDescriptorProto()
 	file.MessageType = o.addScope(text, file.GetPackage(), file.MessageType)
@@ -63,8 +66,9 @@ func (o origins) addScope(text parser.Result, scope string, list []*messageProto
 	return slices.DeleteFunc(placed, func(m *messageProto) bool { return m == nil })
 }
 
-// inIndexOrder returns a file with each message at its position. A normalized text has map<K, V> for
-// every map, so there an entry that was a message block is behind the others too.
+// inIndexOrder returns a file with its messages ordered by their indexes. A normalized text uses
+// map<K, V> for every map, so with normalize a map entry that was a message block also comes after
+// the other messages.
 func (o origins) inIndexOrder(file *fileProto, normalize bool) *fileProto {
 	if len(o) == 0 && !normalize {
 		return file
@@ -81,9 +85,10 @@ func (o origins) inIndexOrder(file *fileProto, normalize bool) *fileProto {
 	return file
 }
 
-// RecordName tries other counts only for a path that names no message otherwise. Whatever text
-// their id has, Python's serializer counts as protoc does, and JavaScript's skips all map entries.
-// Java clients cannot read a record that needs one of those counts.
+// RecordName falls back to the numbering of other clients only if the path identifies no message in
+// Java's numbering. Regardless of the text stored under their id, Python's serializer numbers
+// messages as protoc does, and JavaScript's skips all map entries. Java clients cannot read a
+// record that needs such a fallback.
 func (s *parsed) RecordName(path []int) string {
 	if name := nameAt(s.root, path, true); name != "" {
 		return name
@@ -125,7 +130,8 @@ func (s *parsed) IndexMismatches() (notes []string) {
 	return notes
 }
 
-// firstIndexMismatch returns the name of the first message that has another position for a client.
+// firstIndexMismatch returns the name of the first message for which a client computes a different
+// index.
 func firstIndexMismatch(positioned, counted []*messageProto, countEntries bool) string {
 	if !countEntries {
 		counted = slices.DeleteFunc(slices.Clone(counted), isMapEntry)

@@ -16,11 +16,11 @@ func (o origins) inStoredOrder(file *fileProto, normalize bool) *fileProto {
 	return o.inIndexOrder(file, false)
 }
 
-// sorted returns a copy of a file in which the lists whose order means nothing are sorted.
+// sorted returns a copy of a file in which all lists whose order is insignificant are sorted.
 func sorted(file *fileProto) *fileProto {
 	file = proto.CloneOf(file)
 	eachScope(file, func(m message) {
-		if !slices.ContainsFunc(slices.Concat(m.Field, m.Extension), isGroupField) { // a group has a position
+		if !slices.ContainsFunc(slices.Concat(m.Field, m.Extension), isGroupField) { // a group has a message index
 			sortFields(m)
 		}
 		sortBy(m.ReservedRange, (*descriptorpb.DescriptorProto_ReservedRange).GetStart)
@@ -41,8 +41,9 @@ func sortFields(m message) {
 	sortBy(m.Extension, (*fieldProto).GetExtendee)
 }
 
-// plainMaps returns, by type name, the map entries that map<K, V> on their only field would imply.
-// With rename an entry may have that name in another case, as in the descriptors that Java builds.
+// plainMaps returns, by type name, the map entry messages that can be replaced by map<K, V> on the
+// only field that uses them. With rename, an entry's name may differ in case from the implied name,
+// as in the descriptors that Java builds.
 func plainMaps(file *fileProto, rename bool) map[string]*messageProto {
 	messages, uses, maps := map[string]*messageProto{}, map[string]int{}, map[string]*messageProto{}
 	eachScope(file, func(m message) {
@@ -66,7 +67,7 @@ func plainMaps(file *fileProto, rename bool) map[string]*messageProto {
 	return maps
 }
 
-// isPlainEntry reports whether a message is a map entry with nothing that map<K, V> cannot say.
+// isPlainEntry reports whether a message is a map entry that map<K, V> can express completely.
 func isPlainEntry(m *messageProto) bool {
 	if !isMapEntry(m) || len(m.Field) != 2 || len(m.NestedType)+len(m.EnumType)+len(m.Extension) > 0 {
 		return false

@@ -14,16 +14,16 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// style says how a file is printed.
+// style holds the options for printing a file.
 type style struct {
-	normalized bool // imports by name, and map<K, V> in place of the entries
-	key        bool // one spelling for all that mean the same; the result is only hashed
-	rounded    bool // in a key, the numbers of options as Confluent's registry normalizes them
-	jsonNames  bool // json_name also where it is the usual one
+	normalized bool // sort imports, and use map<K, V> instead of entry messages
+	key        bool // print a canonical form, which is only hashed
+	rounded    bool // in a key, round option values as Confluent's registry does
+	jsonNames  bool // print json_name even if it is the default
 }
 
-// printer writes a descriptor as text. A record names its message by position, so messages keep
-// their order, and the entry of a map is written as a message unless the style says otherwise.
+// printer writes a descriptor as text. A record identifies its message by index, so messages keep
+// their order, and a map entry is written as a message unless the style specifies otherwise.
 type printer struct {
 	style
 	file  *fileProto
@@ -32,7 +32,7 @@ type printer struct {
 	depth int
 }
 
-// checkPrintable refuses a client's descriptor if printing it would lose a part.
+// checkPrintable rejects a client's descriptor if printing it would lose information.
 func checkPrintable(file *fileProto) (err error) {
 	if proto.Size(file) == len(file.ProtoReflect().GetUnknown()) {
 		return errors.New("the schema is base64, but not a FileDescriptorProto")
@@ -129,8 +129,8 @@ type statement struct {
 	group  int // the index of the first nested message that it declares as a group, or -1
 }
 
-// members prints the fields, extensions and nested messages of m. A group declares a field and a
-// message at once, so the three lists are merged in such a way that each keeps its order.
+// members prints the fields, extensions and nested messages of m. A group declares both a field and
+// a message, so the three lists are merged in such a way that each keeps its order.
 func (p *printer) members(name string, m *messageProto) {
 	groups := p.groupMessageIndexes(name, m)
 	fields := m.Field
@@ -149,7 +149,7 @@ func (p *printer) members(name string, m *messageProto) {
 	for _, i := range groups {
 		isGroup[i] = true
 	}
-	last := len(m.NestedType) - 1 // of those that are no group
+	last := len(m.NestedType) - 1 // the last nested message that is not a group
 	for isGroup[last] {
 		last--
 	}

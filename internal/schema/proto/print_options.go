@@ -214,7 +214,7 @@ func float(f float64, bits int) string {
 	return strings.ToLower(strconv.FormatFloat(f, 'g', -1, bits))
 }
 
-// quote writes a string literal with only the escapes that all parsers know.
+// quote writes a string literal with only the escapes that all parsers support.
 func quote(s string) string {
 	out := []byte{'"'}
 	for s != "" {

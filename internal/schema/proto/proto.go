@@ -1,13 +1,13 @@
-// Package proto is the Protobuf format of the schema registry. It parses a schema's text or its
-// descriptor, prints it, compares two schemas, and turns records into JSON and back.
+// Package proto implements the Protobuf schema format. It parses a schema's text or descriptor,
+// prints it, checks compatibility, and converts records to and from JSON.
 //
-// A descriptor is printed first and then parsed like any text. So both ways to send a schema pass
-// the same checks. They have the same key if their messages have the same positions.
+// A descriptor is first printed and then parsed like any text, so both ways to submit a schema pass
+// the same checks. They have the same key if their messages have the same indexes.
 //
-// A record names its message by position, counted as in Java: first the message blocks of the
-// stored text, then the messages that maps and groups imply. A descriptor is stored with a block
-// for each map entry, and with an empty block that holds the place of a group. Normalizing turns
-// the entries back into map<>. Python's serializer counts map entries and JavaScript's skips them,
+// A record identifies its message by index, numbered as in Java: first the message blocks of the
+// stored text, then the implicit messages of maps and groups. A descriptor is stored with a block
+// for each map entry, and with an empty placeholder block for a group. Normalizing turns the
+// entries back into map<>. Python's serializer counts map entries and JavaScript's skips them,
 // although both send the same descriptor and so get the same id.
 package proto
 
@@ -36,13 +36,14 @@ type (
 	enumValueProto = descriptorpb.EnumValueDescriptorProto
 )
 
-// parsed is a linked schema. Nothing changes its descriptors.
+// parsed is a linked schema. Its descriptors are immutable.
 type parsed struct {
 	text  string
 	file  *fileProto   // in the order of protoc
 	files []*fileProto // the schema and all its imports, each file after its own imports
-	// root has the messages that records refer to, each at its position. They are those of file,
-	// unless that only re-exports one public import; serializers then index the imported file's.
+	// root holds the messages that records refer to, in index order. They are the messages of file,
+	// unless file only re-exports one public import; serializers then index the imported file's
+	// messages.
 	root       *fileProto
 	protocRoot *fileProto // root in the order of protoc
 	origins    origins
@@ -97,7 +98,7 @@ func (s *parsed) Text(form schema.Form) string {
 	case schema.FormNormalized:
 		return printFile(s.origins.inStoredOrder(s.file, true), style{normalized: true})
 	case schema.FormSerialized:
-		// Runtimes in C++ refuse a descriptor with an option that they cannot resolve.
+		// C++ runtimes reject a descriptor with an option that they cannot resolve.
 		file := proto.CloneOf(s.origins.inIndexOrder(s.file, false))
 		eachOptions(file.ProtoReflect(), func(options protoreflect.Message) {
 			options.Clear(options.Descriptor().Fields().ByNumber(uninterpretedOption))
@@ -158,7 +159,8 @@ func eachOptions(descriptor protoreflect.Message, visit func(protoreflect.Messag
 
 func isMapEntry(m *messageProto) bool { return m.GetOptions().GetMapEntry() }
 
-// inOneof reports whether a field is in a oneof that was written, and not implied by "optional".
+// inOneof reports whether a field is in an explicit oneof, rather than the synthetic oneof of a
+// proto3 "optional" field.
 func inOneof(f *fieldProto) bool { return f.OneofIndex != nil && !f.GetProto3Optional() }
 
 func isProto2(file *fileProto) bool { return cmp.Or(file.GetSyntax(), "proto2") == "proto2" }

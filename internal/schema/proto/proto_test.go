@@ -55,10 +55,10 @@ func sample(t testing.TB, name string) schema.Schema {
 	return mustParse(t, read(t, name), "units.proto", read(t, "units.proto"))
 }
 
-// fromProtoc returns what protoc made of the files in testdata:
+// fromProtoc returns the descriptors that protoc generated from the files in testdata:
 //
 //	protoc --retain_options -o protoc.binpb units.proto order.proto legacy.proto \
-//	  edition.proto newest.proto
+//	    edition.proto newest.proto
 func fromProtoc(t testing.TB) []*fileProto {
 	t.Helper()
 	var set descriptorpb.FileDescriptorSet
@@ -128,10 +128,10 @@ func TestTextAndDescriptorAreEquivalent(t *testing.T) {
 	}
 }
 
-// The key is made by the printer, so only this test notices a part that the printer loses.
+// The printer also computes the key, so only this test detects a part that the printer drops.
 //
-// A Protobuf descriptor is stored as a text that gives the same descriptor, with every message at
-// its position.
+// A Protobuf descriptor is stored as a text that compiles to the same descriptor, with every
+// message at the same index.
 func TestPrintingPreservesProtocDescriptor(t *testing.T) {
 	for _, file := range fromProtoc(t) {
 		s := mustParse(t, encoded(t, file), "units.proto", read(t, "units.proto"))
@@ -314,7 +314,7 @@ func TestInvalidSchemasAreRejected(t *testing.T) {
 	mustParse(t, "// "+brackets+"\n/* "+brackets+` */ option go_package = "\"`+brackets+`";`)
 }
 
-// Each level doubles the ways to the last file, and the linker tries them all.
+// Each level doubles the number of import paths to the last file, and the linker tries them all.
 func TestExponentialPublicImportsAreRejected(t *testing.T) {
 	imports := []string{"a40", "", "b40", ""}
 	for i := range 40 {

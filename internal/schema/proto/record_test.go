@@ -163,7 +163,7 @@ func TestValidateRejectsMismatchedPayload(t *testing.T) {
 			t.Errorf("decoding %s: %v", c.hex, err)
 		}
 	}
-	// An open enum's new value, an unpacked list, and an extension from another file are in order.
+	// An open enum's new value, an unpacked list, and an extension from another file are all valid.
 	if err := order.Validate(payload(t, "38055501000000")); err != nil {
 		t.Error(err)
 	}

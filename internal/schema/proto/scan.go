@@ -10,7 +10,7 @@ import (
 
 const (
 	maxWord = 500  // bytes of an identifier or a number
-	maxLine = 4096 // bytes after which prepare breaks a line
+	maxLine = 4096 // bytes after which checkAndWrapText breaks a line
 )
 
 // checkAndWrapText checks the limits that must hold before the parser runs. It also breaks very
@@ -46,8 +46,8 @@ func checkAndWrapText(text string) (string, error) {
 	return out.String(), nil
 }
 
-// unsupportedKeyword explains a syntax error that a keyword of edition 2024 causes, because the
-// parser does not know them. It returns nil if the text has none.
+// unsupportedKeyword explains a syntax error caused by a keyword of edition 2024, which the parser
+// does not support. It returns nil if the text has no such keyword.
 func unsupportedKeyword(text string) error {
 	line, previous := 1, ""
 	for token := range tokens(text) {
@@ -66,7 +66,8 @@ func unsupportedKeyword(text string) error {
 	return nil
 }
 
-// tokens splits a text into words, strings, comments and single bytes. Together they are the text.
+// tokens splits a text into words, strings, comments and single bytes. Their concatenation is the
+// original text.
 func tokens(text string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for text != "" {

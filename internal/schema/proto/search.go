@@ -62,8 +62,8 @@ func (s *parsed) DecodeDefaults(p schema.Payload) ([]byte, error) {
 	return s.decode(p, notes)
 }
 
-// OpaqueBytes implements schema.PartialDecoder. It returns the unknown fields and the values of type bytes,
-// which include the content of an Any whose type the schema lacks.
+// OpaqueBytes implements schema.PartialDecoder. It returns the unknown fields and the values of
+// type bytes, which include the content of an Any whose type the schema does not define.
 func (s *parsed) OpaqueBytes(p schema.Payload) (parts [][]byte, err error) {
 	add := func(v protoreflect.Value) {
 		if b, ok := v.Interface().([]byte); ok && len(b) > 0 {

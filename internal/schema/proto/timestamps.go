@@ -8,9 +8,9 @@ import (
 	"github.com/karstlog/karst/internal/schema/internal/jsontree"
 )
 
-// withStandardTimes rewrites the values of a message's Timestamp fields as RFC 3339, which is all
-// that protojson reads. So they may be spelled like any other time in the input. A text without
-// such a value is returned as it is.
+// withStandardTimes rewrites the values of a message's Timestamp fields as RFC 3339, the only
+// format that protojson accepts. This lets users write them like any other time in the input. A
+// text without such a value is returned unchanged.
 func withStandardTimes(text []byte, message protoreflect.MessageDescriptor) []byte {
 	v, err := jsontree.Parse(text, jsontree.MaxRecordDepth)
 	if err != nil || !standardizeTimes(v, message) {

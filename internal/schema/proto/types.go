@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// buildTypes makes the types that read and write records. The linker's descriptors could serve,
-// but they search all fields of a message at each access.
+// buildTypes builds the types that encode and decode records. The linker's descriptors would work
+// too, but they search all fields of a message on each access.
 func (s *parsed) buildTypes() (_ *dynamicpb.Types, err error) {
 	defer recoverPanic(&err)
 	var files protoregistry.Files
@@ -33,9 +33,9 @@ func (s *parsed) buildTypes() (_ *dynamicpb.Types, err error) {
 	return dynamicpb.NewTypes(&files), nil
 }
 
-// withoutToleratedErrors returns a copy of a file without the faults that the registry accepts and
-// protoc does not: an enum without 0 first, allow_alias without aliases, a JSON name that is a
-// field name too.
+// withoutToleratedErrors returns a copy of a file without the errors that the registry accepts and
+// protoc does not: an enum whose first value is not 0, allow_alias without aliases, and a JSON name
+// that is also a field name.
 func withoutToleratedErrors(file *fileProto) *fileProto {
 	file = proto.CloneOf(file)
 	enums := slices.Clone(file.EnumType)
@@ -74,7 +74,7 @@ func hasAlias(e *enumProto) bool {
 	return len(numbers) < len(e.Value)
 }
 
-// messageAt returns the descriptor of the message that a record names, and all types.
+// messageAt returns the descriptor of the message at an index path, and all types of the schema.
 func (s *parsed) messageAt(path []int) (protoreflect.MessageDescriptor, *dynamicpb.Types, error) {
 	name := s.RecordName(path)
 	if slices.Contains(path, -1) {

@@ -14,8 +14,9 @@ import (
 
 var errRecordTooDeep = fmt.Errorf("the record is nested deeper than %d levels", schema.MaxDepth)
 
-// Validate reads the payload in one pass and builds no message. It refuses fields that the schema
-// lacks; otherwise most bytes would match most schemas. The content of an Any is not checked.
+// Validate reads the payload in one pass and builds no message. It rejects fields that the schema
+// does not define; otherwise most bytes would match most schemas. The content of an Any is not
+// checked.
 func (s *parsed) Validate(p schema.Payload) error {
 	m, types, err := s.messageAt(p.MessagePath)
 	if err != nil {
@@ -27,7 +28,8 @@ func (s *parsed) Validate(p schema.Payload) error {
 // payloadChecker checks the bytes of a message against its descriptor.
 type payloadChecker struct {
 	types *dynamicpb.Types
-	// notes is set when the record is to be shown. Then what the schema lacks is noted, not refused.
+	// notes is set when the record is decoded for display. Unknown fields are then recorded instead
+	// of rejected.
 	notes *decodeNotes
 }
 

@@ -11,13 +11,15 @@ import (
 )
 
 const (
-	// warnPercent is how full the registry is when the finding and the alert begin.
+	// warnPercent is the usage, as a percentage of the registry's size limit, at which the finding
+	// and the alert fire.
 	warnPercent       = 75
 	maxListedSubjects = 5
 )
 
-// reportSpace tells the tracker whether this broker's copy is nearly full. While it is, the copy is
-// renewed once a second, so that a deletion through another broker ends the report.
+// reportSpace reports to the task health tracker whether this broker's copy is nearly full. While
+// it is, the copy is refreshed once a second, so that a deletion through another broker clears the
+// report.
 func (c *localCopy) reportSpace() {
 	failures, work := c.leader.o.Failures, taskhealth.Task{Kind: taskhealth.RegistrySpace}
 	err := c.checkSpace()
@@ -33,7 +35,8 @@ func (c *localCopy) reportSpace() {
 	})
 }
 
-// checkSpace ignores a topic that Karst only reads, because the limit refuses nothing there.
+// checkSpace returns an error if the registry is nearly full. It ignores a topic that Karst only
+// reads, because the limit is not enforced there.
 func (c *localCopy) checkSpace() error {
 	now, limit := c.published.Load(), c.leader.o.Memory.Schemas.StoredBytes
 	if !now.owned || now.state.StoredBytes() < limit/100*warnPercent {
@@ -42,7 +45,8 @@ func (c *localCopy) checkSpace() error {
 	return nearlyFullError{now.state, limit}
 }
 
-// nearlyFullError is a taskhealth.TopicDetailError.
+// nearlyFullError reports that the registry is close to its size limit. It implements
+// taskhealth.TopicDetailError.
 type nearlyFullError struct {
 	state *state.State
 	limit int

@@ -16,7 +16,8 @@ import (
 )
 
 // countDenial records a missing permission for `kctl doctor`. It skips the console's calls, as the
-// broker does: the page tells its user, and no application is waiting for the permission.
+// broker does: the console shows the error to its user, and no application is waiting for the
+// permission.
 func (u *userCall) countDenial(q acl.Request) {
 	if u.isConsole {
 		return
@@ -27,7 +28,7 @@ func (u *userCall) countDenial(q acl.Request) {
 	})
 }
 
-// countErrorResponse enters an answer into the broker's ledger of refusals, if it is one.
+// countErrorResponse adds a response to the broker's error statistics if it is an error.
 func (u *userCall) countErrorResponse(ctx context.Context, a routes.Response, began time.Time) {
 	e := a.Err
 	if e == nil || ctx.Err() != nil {
@@ -40,12 +41,12 @@ func (u *userCall) countErrorResponse(ctx context.Context, a routes.Response, be
 	segments := strings.Split(u.path, "/")
 	precedesSubject := func(s string) bool { return s == "subjects" || s == "config" || s == "mode" }
 	if i := slices.IndexFunc(segments, precedesSubject) + 1; i > 0 && i < len(segments) {
-		subject, _ := url.PathUnescape(segments[i]) // a malformed one names no topic
+		subject, _ := url.PathUnescape(segments[i]) // a malformed subject maps to no topic
 		r.Topic = state.TopicOf(subject)
 	}
 	r.Class = errorstats.ClassOf(r.Request, r.Error)
 	switch {
-	case (e.Code == state.CodeNoRoute || e.Code == state.CodeNoMethod) && u.method != http.MethodPost: // a port check
+	case (e.Code == state.CodeNoRoute || e.Code == state.CodeNoMethod) && u.method != http.MethodPost: // a port probe
 		r.Class = errorstats.Expected
 	case e.Code == state.CodeNoConfig, e.Code == state.CodeNoMode: // the subject has no setting of its own
 		r.Class = errorstats.Expected

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// record adds a change to the cluster's history.
+// record adds a change to the cluster's event history.
 func (u *userCall) record(e kctlmsg.Event) {
 	if u.o.RecordEvent != nil {
 		u.o.RecordEvent(kctlmsg.NewChangeEvent(&u.who, u.clientID, e))
@@ -46,7 +46,7 @@ func changeText(c state.Change, r state.Result) string {
 		return "was " + deleted
 	case state.SetConfig:
 		c.Config.ConfluentOnly = state.ConfluentOnly{} // rules and metadata can hold secrets
-		if c.Config.Alias != nil {                     // it names a subject that the reader may not see
+		if c.Config.Alias != nil {                     // the viewer may not be authorized for the target subject
 			c.Config.Alias = new(kctlmsg.HiddenName)
 		}
 		text := "got new settings: " + string(state.JSON(c.Config))

@@ -52,8 +52,8 @@ func (l *leader) partition(topic []byte) (*replica.Partition, replica.Ends, erro
 	return p, ends, err
 }
 
-// confirmLeadership checks that no later leader has committed anything. Asking the followers is
-// fastest. If too few followers are left, it asks the metadata log.
+// confirmLeadership checks that no later leader has committed anything. Checking with the followers
+// is fastest. If too few followers are left, it falls back to a barrier on the metadata log.
 func (l *leader) confirmLeadership(ctx context.Context, p *replica.Partition, epoch metadata.LeaderEpoch) error {
 	if !replica.VerifyLeader(p) {
 		if err := l.o.Barrier(ctx); err != nil {
@@ -108,9 +108,9 @@ func (l *leader) page(ctx context.Context, q *wire.PbSchemaRead, buf []byte) (*w
 	return page, nil
 }
 
-// write decides on a change once all earlier changes are committed and replayed, and answers once
-// the new change is committed too. The leader epoch fences the write: a deposed leader can commit
-// nothing.
+// write evaluates a change once all earlier changes are committed and replayed, and responds once
+// the new change is committed too. The leader epoch fences the write: a deposed leader cannot
+// commit anything.
 func (l *leader) write(ctx context.Context, q *wire.PbSchemaWrite) *wire.PbSchemaWritten {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(q.GetTimeoutMs())*time.Millisecond)
 	defer cancel()
@@ -153,8 +153,8 @@ func (w *writeAttempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none sta
 		return none, state.NewNotOwnedError(w.o.Topic)
 	}
 	if w.epoch-w.base.epoch >= metadata.EpochGap { // a mirror or a restore of the topic has ended
-		// A recovery leaves out more ids the later it is, as it does with leader epochs, so that two
-		// recoveries of the same disks differ.
+		// The later a recovery happens, the more ids it skips, as it does with leader epochs, so
+		// that two recoveries from the same disks assign different ids.
 		extra := int32(max(0, w.epoch-w.base.epoch-metadata.MinRecoveryEpochJump))
 		if err := w.append(ctx, w.base.state.SkipIDs(state.IDGap+extra)...); err != nil {
 			return none, err
@@ -167,7 +167,7 @@ func (w *writeAttempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none sta
 	d, err := w.decide(change)
 	if err == nil && len(d.Records) > 0 {
 		if err = w.append(ctx, d.Records...); err == nil {
-			_, _ = w.copy.catchUpWithLeader(ctx, false) // to report the space; the next request repeats it
+			_, _ = w.copy.catchUpWithLeader(ctx, false) // updates the capacity report; the next request retries
 		}
 		return d.Result, err
 	}
@@ -178,9 +178,9 @@ func (w *writeAttempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none sta
 	return d.Result, err
 }
 
-// decide decides on a change. It also limits the size of the state, which every broker must hold in
-// memory. It looks at the user's login last, because the change may have waited, and a comparison
-// takes time.
+// decide computes the records for a change. It also limits the size of the state, which every
+// broker must hold in memory. It checks last whether the user's credentials were revoked, because
+// the change may have been queued and a compatibility check takes time.
 func (w *writeAttempt) decide(c state.Change) (state.Decision, error) {
 	d, err := w.base.state.Decide(c)
 	if err == nil {
@@ -222,7 +222,7 @@ func (w *writeAttempt) append(ctx context.Context, records ...state.Record) erro
 		return err
 	}
 	a, err := w.p.AppendIn(w.epoch, b, replica.AppendOptions{Acks: -1, Now: now, Records: len(records)})
-	if errors.As(err, new(*metadata.IngestingError)) { // the topic is being copied back to a mirror's source
+	if errors.As(err, new(*metadata.IngestingError)) { // the topic is being mirrored back to its source
 		return state.Errorf(state.CodeNotPermitted, "%v", err)
 	} else if err != nil {
 		return err
@@ -231,14 +231,14 @@ func (w *writeAttempt) append(ctx context.Context, records ...state.Record) erro
 	if err := replica.WaitCommitted(ctx, w.p, w.epoch, a.Last+1); err != nil {
 		return fmt.Errorf("the change has not been replicated yet: %w", err)
 	}
-	if a.First != w.base.end { // a producer passed its check just before the adoption
+	if a.First != w.base.end { // a producer was admitted just before the topic was adopted
 		return errConcurrentChange
 	}
 	return nil
 }
 
-// buildBatch makes the batch for the records. It obeys max.message.bytes, because a mirror's
-// cut-over uses that setting to stop writes at its source.
+// buildBatch builds the batch for the records. It enforces max.message.bytes, because a mirror
+// cutover uses that setting to block writes at its source.
 func (w *writeAttempt) buildBatch(records []state.Record, now time.Time) (batch.Batch, error) {
 	limit := w.p.BatchRules().MaxBytes
 	builder := batch.NewBuilder(batch.BuilderOptions{})

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/wire"
 )
 
-// watchInterval is how often a pending call checks that its broker still leads.
+// watchInterval is how often a pending call checks that the called broker is still the leader.
 const watchInterval = 50 * time.Millisecond
 
 // leaderClient calls the leader of the registry's topic, which may be this broker.
@@ -55,7 +55,7 @@ func (c *leaderClient) read(ctx context.Context, t *metadata.Topic, q *wire.PbSc
 	return page, err
 }
 
-// write sends a change to the leader. Every failure is reported in the answer.
+// write sends a change to the leader. Every failure is reported in the response.
 func (c *leaderClient) write(ctx context.Context, t *metadata.Topic, q *wire.PbSchemaWrite) (a *wire.PbSchemaWritten) {
 	if t.Partitions[0].Leader == c.o.Self {
 		return c.local.write(ctx, q)
@@ -71,8 +71,8 @@ func (c *leaderClient) write(ctx context.Context, t *metadata.Topic, q *wire.PbS
 	return a
 }
 
-// call runs f against the topic's leader. It gives up as soon as the topic has another leader,
-// because a paused leader never answers.
+// call runs f against the topic's leader. It cancels f as soon as the topic has another leader,
+// because a hung leader never responds.
 func (c *leaderClient) call(ctx context.Context, t *metadata.Topic, f func(context.Context, metadata.BrokerID) error,
 ) error {
 	to := t.Partitions[0].Leader

@@ -17,7 +17,8 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// maxRecordBytes bounds a record that is replayed. It is above any that a registry accepts.
+// maxRecordBytes limits the size of a replayed record. It is larger than any record that a registry
+// accepts.
 const maxRecordBytes = 16 << 20
 
 // noRecords is the leader epoch of a local copy of the registry that has no records. It is above
@@ -25,12 +26,12 @@ const maxRecordBytes = 16 << 20
 const noRecords = math.MaxInt32
 
 // snapshot is this broker's copy of the registry after it has reached the leader's high watermark.
-// Later records go into the same State, until the topic must be read again from the start.
+// Later records are applied to the same State, until the topic must be reloaded from the beginning.
 type snapshot struct {
 	state *state.State
 	topic uuid.UUID // zero: there is no topic, and the state is empty
 	owned bool      // Karst owns the topic, according to the leader
-	end   int64     // the offset that it has read up to
+	end   int64     // the next offset to read
 	// epoch is the leader epoch of the last record that is not a transaction marker, or noRecords.
 	epoch metadata.LeaderEpoch
 }
@@ -45,29 +46,29 @@ type localCopy struct {
 	published atomic.Pointer[snapshot] // nil before the first load
 	loads     atomic.Int64
 
-	// Concurrent requests share one read from the leader, but only a read that began after they
-	// arrived. An earlier read may lack a write that was acknowledged meanwhile. begun counts the
-	// reads.
+	// Concurrent requests share one read from the leader, but only a read that started after they
+	// arrived. An earlier read may miss a write that was acknowledged in the meantime. readsStarted
+	// numbers the reads.
 	readsStarted atomic.Uint64
-	readLock     tasks.Semaphore // guards the rest
-	// The numbers of the last successful reads from the leader: of any read, and of a read for
-	// which the leader confirmed its leadership.
+	readLock     tasks.Semaphore // guards the fields below
+	// The numbers of the last successful read from the leader, and of the last one for which the
+	// leader confirmed its leadership.
 	lastRead, lastStrictRead uint64
 
-	// The state into which the next page of records is replayed. If a request gives up during a
-	// load, the next request continues it.
+	// The state into which the next page of records is replayed. If a request times out during a
+	// load, the next request resumes the load.
 	building *state.State
 	topic    uuid.UUID
 	position *wire.PbSchemaPosition
 	epoch    metadata.LeaderEpoch
 }
 
-// errLeaderBusy is the error of a request that gave up waiting for the requests before it.
+// errLeaderBusy is returned when a request times out while it waits for earlier requests.
 var errLeaderBusy = errors.New("earlier requests are still waiting for the leader of the schemas topic")
 
 // catchUpWithLeader returns a copy of the registry with every write that was acknowledged before
-// the call. Unless strict is set, a leader that has just been cut off may answer, which is good
-// enough to find a schema by its id.
+// the call. Unless strict is set, the response may come from a stale leader that has just been
+// partitioned from the cluster, which is good enough to find a schema by its id.
 func (c *localCopy) catchUpWithLeader(ctx context.Context, strict bool) (*snapshot, error) {
 	arrived := c.readsStarted.Load()
 	if c.readLock.Acquire(ctx) != nil {
@@ -80,7 +81,7 @@ func (c *localCopy) catchUpWithLeader(ctx context.Context, strict bool) (*snapsh
 	round := c.readsStarted.Add(1)
 	if err := c.read(ctx, strict); err != nil {
 		c.leader.o.Failures.Retry(c.healthTask(), err, func(ctx context.Context) error {
-			ctx, cancel := context.WithTimeout(ctx, shortLeaderTimeout) // requests wait for their turn meanwhile
+			ctx, cancel := context.WithTimeout(ctx, shortLeaderTimeout) // requests are blocked meanwhile
 			defer cancel()
 			_, err := c.catchUpWithLeader(ctx, strict)
 			return err
@@ -176,11 +177,11 @@ func (c *localCopy) replay(batches []byte, pending *pendingRecords) error {
 				}
 			}
 			pending.records = append(pending.records, record)
-			if 64*len(pending.records)+len(pending.clones) > maxRecordBytes { // only a foreign batch is so large
+			if 64*len(pending.records)+len(pending.clones) > maxRecordBytes { // only other writers produce batches this large
 				pending.applyTo(c.building)
 			}
 		}
-		if r.Err() != nil { // karst.record.validation=header lets a malformed record in
+		if r.Err() != nil { // karst.record.validation=header admits malformed records
 			pending.records = append(pending.records, state.Record{}) // counts as skipped
 		}
 		pending.applyTo(c.building)
@@ -200,7 +201,7 @@ func (p *pendingRecords) clone(b []byte) []byte {
 		return nil
 	}
 	if len(b) >= cap(p.clones)-len(p.clones) {
-		p.clones = slices.Grow(p.clones, max(len(b), len(p.clones))+1) // doubling leaves the least garbage
+		p.clones = slices.Grow(p.clones, max(len(b), len(p.clones))+1) // doubling minimizes garbage
 	}
 	p.clones = append(p.clones, b...)
 	return p.clones[len(p.clones)-len(b):]

@@ -53,8 +53,8 @@ func (u *userCall) serveOwnership(ctx context.Context, uri string) (t kctlmsg.Re
 		return t, err
 	}
 	owned := u.method == http.MethodPost
-	// Without a topic there is nothing to adopt yet. If Karst created one, a mirror could no longer
-	// copy the source's topic.
+	// Without a topic there is nothing to adopt yet. If Karst created one, the source's topic could
+	// no longer be mirrored.
 	if op == state.Alter && now.topic.IsZero() {
 		return t, state.Errorf(http.StatusNotFound, "Topic %s does not exist. It is created when the first schema is "+
 			"registered.", u.o.Topic)
@@ -110,7 +110,8 @@ func (s *Service) setTopicOwned(ctx context.Context, owned, dryRun bool) (now *s
 }
 
 // checkNoOtherRegistry returns an error if another schema registry is running on this cluster. It
-// asks every group coordinator, since one that does not answer may hold that registry's group.
+// requires a response from every group coordinator, since one that does not respond may be
+// coordinating that registry's group.
 func (s *Service) checkNoOtherRegistry(ctx context.Context) error {
 	if err := s.o.Barrier(ctx); err != nil {
 		return err

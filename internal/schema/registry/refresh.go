@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// refreshInterval is how long validation goes on accepting a schema that was deleted.
+	// refreshInterval is how long validation may continue to accept a schema that was deleted.
 	refreshInterval = 5 * time.Second
 	// refreshTimeout is how long a produced batch waits for a periodic refresh.
 	refreshTimeout = 100 * time.Millisecond
@@ -39,7 +39,7 @@ func (s *Service) Current() (_ *state.State, due bool) {
 	return now.state, due
 }
 
-// CatchUp implements validation.Registry. For a short time after a failure it fails at once, so
+// CatchUp implements validation.Registry. For a short time after a failure it fails immediately, so
 // that a Produce request with many partitions does not wait once for each partition.
 func (s *Service) CatchUp(ctx context.Context, miss bool) (err error) {
 	if !miss {

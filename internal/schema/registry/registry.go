@@ -1,20 +1,20 @@
-// Package registry runs the schema registry in a broker. Package state has its rules, and package
-// routes its API.
+// Package registry runs the schema registry in a broker. Package state implements the registry's
+// rules, and package routes its REST API.
 //
-// The state is the replay of one compacted partition. Its leader is the only writer, so the leader
-// epoch fences writes as it does for any producer. The broker that receives a request brings its
-// own copy up to the leader's high watermark, checks the user's permissions, and then answers or
-// passes the change on. All of that runs on the request's goroutine: the registry has none of its
-// own.
+// The state is built by replaying one compacted partition. The partition's leader is the only
+// writer, so the leader epoch fences writes as it does for any producer. The broker that receives a
+// request brings its local copy up to the leader's high watermark, checks the user's permissions,
+// and then responds or forwards the change to the leader. All of that runs on the request's
+// goroutine; the registry has no goroutines of its own.
 //
-// The topic has Confluent's format, so an imported or mirrored topic is served with the same ids,
-// and another registry can take it back. The replay parses no schema, and the state's lock covers
-// only look-ups, so loading is quick and a slow comparison delays nobody.
+// The topic uses Confluent's format, so an imported or mirrored topic is served with the same ids,
+// and another registry can take it over again. The replay parses no schema, and the state's lock
+// covers only lookups, so loading is fast and a slow compatibility check blocks no other request.
 //
-// Unless a request finds the id that it asks for, it makes the leader prove that it has no
-// successor. A leader that was just cut off would otherwise answer 404 for an acknowledged schema.
-// The first write after a restore or after the end of a mirror skips 10,000 ids, because clients
-// have cached ids that the lost history gave out.
+// Except for a lookup by id that finds its schema, every request makes the leader verify that it is
+// still the leader. A leader that has just been partitioned from the cluster would otherwise return
+// 404 for an acknowledged schema. The first write after a restore or after the end of a mirror
+// skips 10,000 ids, because clients may have cached ids that were assigned in the lost records.
 package registry
 
 import (
@@ -47,14 +47,15 @@ import (
 const (
 	// leaderTimeout is how long a request waits for the leader of the registry's topic.
 	leaderTimeout = 10 * time.Second
-	// shortLeaderTimeout is how long a request waits for the leader if an older copy can answer it.
+	// shortLeaderTimeout is how long a request waits for the leader if a stale copy can serve it.
 	shortLeaderTimeout = time.Second
 	maxBackoff         = 50 * time.Millisecond
 
 	codeCredentialsRevoked = 40101
 )
 
-// TopicAdmin creates and marks the registry's topic. cluster.RegistryTopic implements it.
+// TopicAdmin creates the registry's topic and sets whether Karst owns it. cluster.RegistryTopic
+// implements it.
 type TopicAdmin interface {
 	Create(ctx context.Context) error
 	SetOwned(ctx context.Context, owned, dryRun bool) error
@@ -67,10 +68,11 @@ type Options struct {
 	ClusterID func() string
 	Replicas  *replica.Set
 	Topics    TopicAdmin
-	// Barrier returns when Replicas has applied all that the metadata log had at the call.
+	// Barrier returns when Replicas has applied everything that the metadata log contained at the
+	// time of the call.
 	Barrier func(context.Context) error
 	Layers  func() config.Layers
-	// Peers must give each call a connection of its own, because the handlers wait.
+	// Peers must use a separate connection for each call, because the handlers block.
 	Peers wire.Caller
 	// Groups visits the groups that this broker coordinates.
 	Groups func(func(*group.Group)) error
@@ -81,7 +83,7 @@ type Options struct {
 	Authorize   func(acl.Request) acl.Decision
 	Audit       *audit.Logger        // may be nil
 	ErrorStats  *errorstats.Counters // may be nil
-	RecordEvent func(kctlmsg.Event)  // adds a change to the history; may be nil
+	RecordEvent func(kctlmsg.Event)  // adds a change to the event history; may be nil
 	Memory      *memory.Budget
 	Wall        func() time.Time
 	Logger      *slog.Logger
@@ -137,8 +139,9 @@ func (s *Service) catchUpWithLeader(ctx context.Context, strict bool) (now *snap
 	return now, err
 }
 
-// retry repeats f until it returns nil or a *state.Error. If ctx ends first, the error is 50003
-// with the last error that ctx did not cause. It is never 404, which clients take for an answer.
+// retry repeats f until it returns nil or a *state.Error. If ctx ends first, it returns error code
+// 50003 with the last error that ctx did not cause. It never returns 404 in that case, which
+// clients would treat as definitive.
 func retry(ctx context.Context, f func() error) error {
 	var cause error
 	backoff := timeutil.Backoff{First: time.Millisecond, Max: maxBackoff}

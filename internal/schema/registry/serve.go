@@ -20,7 +20,7 @@ const (
 	// Calls up to smallCallBytes need no memory reservation, so that large calls never hold up
 	// ordinary ones. A connection has one call at a time.
 	smallCallBytes = 128 << 10
-	// httpTimeout ends a response that the client does not read.
+	// httpTimeout limits how long a client may take to read a response.
 	httpTimeout = 30 * time.Second
 )
 
@@ -35,14 +35,14 @@ func (s *Service) API() protocol.API {
 		c.ReleaseBody()
 		c.ChargeMemory(len(q.Body))
 		a := u.serve(c.Ctx(), q)
-		if q.Method != http.MethodGet { // kctl and the console also look for schemas that need not exist
+		if q.Method != http.MethodGet { // kctl and the console also look up schemas that need not exist
 			u.countErrorResponse(c.Ctx(), a, c.Received())
 		}
 		kctlmsg.Schemas.Reply(c, u.encode(a))
 	})
 }
 
-// Serve answers a call for a user who has logged in elsewhere.
+// Serve handles a call for a user whom the caller has already authenticated.
 func (s *Service) Serve(ctx context.Context, who protocol.Identity, q kctlmsg.SchemaRequest) kctlmsg.SchemaResponse {
 	u := s.newUserCall(who, q.Method, q.URI)
 	defer u.reservation.Release()
@@ -53,7 +53,7 @@ func (u *userCall) encode(a routes.Response) kctlmsg.SchemaResponse {
 	return kctlmsg.SchemaResponse{Status: a.Status, Body: a.Body, AllPatterns: u.AllPatterns()}
 }
 
-// AllPatterns reports whether the patterns of JSON Schemas that need backtracking are enforced.
+// AllPatterns reports whether JSON Schema patterns that need backtracking are enforced.
 func (s *Service) AllPatterns() bool {
 	layers := s.o.Layers()
 	return layers.BrokerBool(config.ConfluentJSON)
@@ -105,7 +105,8 @@ func (u *userCall) Reserve(ctx context.Context, bytes int) (err error) {
 	return nil
 }
 
-// responseBytes is about the memory that the answer of a call takes, if that is a list.
+// responseBytes estimates the memory needed for the response to a list call. It returns 0 for other
+// calls.
 func (u *userCall) responseBytes(s *state.State) int {
 	switch path.Base(u.path) {
 	case "schemas":
@@ -116,8 +117,8 @@ func (u *userCall) responseBytes(s *state.State) int {
 	return 0
 }
 
-// slowClientWriter is a response writer that disconnects a client which does not read while other
-// calls wait for its memory.
+// slowClientWriter is a response writer that disconnects a client which stops reading while other
+// calls wait for the memory that it holds.
 type slowClientWriter struct {
 	http.ResponseWriter
 	request *http.Request

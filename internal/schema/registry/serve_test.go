@@ -55,7 +55,7 @@ func TestStalledClientsAreEvictedUnderMemoryPressure(t *testing.T) {
 			conn, client := net.Pipe()
 			defer client.Close()
 			r := httptest.NewRequest(http.MethodPut, "/mode", conn)
-			if sends { // it stalls at the answer
+			if sends { // the client stalls while reading the response
 				blanks := strings.Repeat(" ", 2*slowclient.SmallBodyBytes)
 				r = httptest.NewRequest(http.MethodPut, "/mode", strings.NewReader(blanks))
 			}

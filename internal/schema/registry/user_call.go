@@ -27,7 +27,7 @@ type userCall struct {
 	method, path string
 	reservation  memory.Reservation
 	reserved     bool
-	current      *snapshot // with all writes that were acknowledged before the call, once it is known
+	current      *snapshot // includes all writes acknowledged before the call; nil until read
 }
 
 // ClusterID implements routes.Backend.
@@ -39,7 +39,8 @@ func (u *userCall) Warn(v state.Version) {
 		"subject", v.Subject, "version", v.Version, "id", v.ID, "warnings", v.Warnings)
 }
 
-// Admit implements routes.Backend. It asks the leader only before it refuses.
+// Admit implements routes.Backend. It catches up with the leader only if the local copy would deny
+// the call.
 func (u *userCall) Admit(ctx context.Context, check func(state.View) error) error {
 	if now := u.copy.published.Load(); now != nil && u.checkOwner(now) == nil && check(u.view(now)) == nil {
 		return nil
@@ -82,8 +83,9 @@ func (u *userCall) query(ctx context.Context, now *snapshot, query func(state.Vi
 	return query(u.view(now))
 }
 
-// checkOwner lets only users who may read the topic see its schemas while it belongs to another
-// registry, as before Karst served them.
+// checkOwner enforces that, while the topic belongs to another registry, only users who may read
+// the topic can see its schemas. This matches the access that they had before Karst served the
+// schemas.
 func (u *userCall) checkOwner(now *snapshot) error {
 	if now.hasOtherOwner() && !u.authorize(acl.Read, u.o.Topic).Allowed {
 		return &state.Error{
@@ -142,7 +144,7 @@ func (u *userCall) Write(ctx context.Context, c state.Change) (result state.Resu
 }
 
 // trySendChange makes one attempt to write a change. If the attempt may have been written, it sets
-// c.Repeat.
+// c.MaybeWritten.
 func (u *userCall) trySendChange(ctx context.Context, c *state.Change) (result state.Result, err error) {
 	t, err := u.leader.topic(ctx)
 	if err != nil {
@@ -196,7 +198,8 @@ func (u *userCall) authorize(op acl.Operation, topic string) acl.Decision {
 	return u.o.Authorize(u.aclRequest(op, topic))
 }
 
-// auditIfDenied writes err to the audit log and the ledger if it is a refusal for lack of a permission.
+// auditIfDenied records err in the audit log and the error statistics if it is an authorization
+// failure.
 func (u *userCall) auditIfDenied(err error) error {
 	if e, ok := errors.AsType[*state.Error](err); ok && e.Denied != nil {
 		kind := audit.Change
@@ -209,7 +212,8 @@ func (u *userCall) auditIfDenied(err error) error {
 	return err
 }
 
-// auditOutcome writes the line of an allowed change. sent says that it may have been written.
+// auditOutcome writes the audit log entry for an authorized change. sent indicates that the change
+// may have been written.
 func (u *userCall) auditOutcome(e audit.Event, sent bool, err error) {
 	switch {
 	case err == nil:

@@ -1,5 +1,7 @@
-// Package acl holds access control lists and decides on them by the rules of Kafka's StandardAuthorizer. It is pure: a
-// Set never changes, and a decision takes no lock and allocates nothing.
+// Package acl stores access control lists and makes authorization decisions by the rules of Kafka's
+// StandardAuthorizer. A Binding is one ACL, a Set is an index of bindings, and Policy.Decide
+// evaluates a Request against a Set. The package does no I/O. A Set is immutable, so a decision
+// takes no lock and allocates nothing.
 package acl
 
 import (
@@ -88,7 +90,8 @@ func hostNetwork(host string) netip.Prefix {
 // ForGroup reports whether the binding's principal is a group of users.
 func (b Binding) ForGroup() bool { return strings.HasPrefix(b.Principal, GroupPrefix) }
 
-// HasKnownPrincipal reports whether the principal is of a type that a login can have.
+// HasKnownPrincipal reports whether the principal is of a type that an authenticated client can
+// have.
 func (b Binding) HasKnownPrincipal() bool {
 	return b.ForGroup() || strings.HasPrefix(b.Principal, "User:")
 }
@@ -107,8 +110,9 @@ func compareEntries(a, b *Binding) int {
 		cmp.Compare(a.Operation, b.Operation), cmp.Compare(a.Permission, b.Permission))
 }
 
-// Filter selects bindings. A nil text matches all. Values are compared exactly: Read does not find All, and a user's
-// name does not find Everyone. Only the pattern type Match looks at what a binding covers.
+// Filter selects bindings. A nil string matches any value. Values are compared exactly: Read does
+// not find All, and a user's name does not find Everyone. Only the pattern type Match considers
+// which names a binding covers.
 type Filter struct {
 	Type       ResourceType
 	Name       *string

@@ -20,12 +20,12 @@ type Request struct {
 	Operation Operation
 	Type      ResourceType
 	Name      string
-	// AllNames asks about every resource of the type instead of Name. The answer is then negative if
+	// AllNames asks about every resource of the type instead of Name. The request is then denied if
 	// the operation is denied on any name.
 	AllNames bool
 }
 
-// Reason says why a decision was taken.
+// Reason is the basis of a decision.
 type Reason string
 
 // The reasons. The first four are named as in Kafka's authorizer log.
@@ -37,7 +37,7 @@ const (
 	NoAuthorizer Reason = "NoAuthorizer"
 )
 
-// Decision is the answer to a Request.
+// Decision is the result of evaluating a Request.
 type Decision struct {
 	Allowed bool
 	Reason  Reason
@@ -68,8 +68,8 @@ func (d Decision) Group() string {
 	return ""
 }
 
-// Decide answers a request. A super user is always allowed. Otherwise a Deny of the user or of any
-// of their groups wins over every Allow.
+// Decide evaluates a request. A super user is always allowed. Otherwise a Deny for the user or for
+// any of their groups wins over every Allow.
 func (p *Policy) Decide(s *Set, q Request) Decision {
 	if slices.Contains(p.SuperUsers, q.Principal) {
 		return Decision{Allowed: true, Reason: SuperUser}
@@ -121,7 +121,8 @@ func (p *Policy) decideAllNames(s *Set, q Request) Decision {
 	return d
 }
 
-// unusedNameSuffix is part of no real name, so only prefixes and the wildcard cover a name that ends with it.
+// unusedNameSuffix occurs in no real name, so only prefixes and the wildcard cover a name that ends
+// with it.
 const unusedNameSuffix = "\x00"
 
 // sampleName returns a name that the rules' pattern covers, and that no narrower pattern covers.

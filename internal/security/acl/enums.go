@@ -22,7 +22,7 @@ func (t ResourceType) String() string {
 	return nameOf(t, "Any", "Topic", "Group", "Cluster", "TransactionalId", "DelegationToken", "User")
 }
 
-// PatternType says how a binding's name is compared with the name of a resource.
+// PatternType defines how a binding's name is compared with the name of a resource.
 type PatternType int8
 
 // The pattern types.

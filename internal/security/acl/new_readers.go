@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// NewReaders returns the sorted principals that may read the topic to, but not the topic from, at
-// least from some address. Everyone stands for the users whom no ACL names.
+// NewReaders returns the sorted principals that, from at least one address, may read the topic to
+// but not the topic from. Everyone stands for the users whom no ACL names.
 //
-// Only a login tells who is in a group. So a user or group with a Deny also counts if a membership
-// could bring the Allow that is missing.
+// Group membership is known only when a user authenticates. So a user or group with a Deny is also
+// included if some membership could supply the missing Allow.
 func (p *Policy) NewReaders(s *Set, from, to string) []string {
 	hosts := map[string][]netip.Addr{Everyone: {{}}} // one address of each rule, by principal
 	denied := map[string]bool{}

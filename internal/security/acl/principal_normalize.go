@@ -9,13 +9,15 @@ import (
 
 var (
 	subjectForm = lazyregexp.New(`^(?:CN|OU?|C|L|ST|DC|UID) *=`)
-	// Keytool and OpenSSL print blanks around an attribute's name. A login's subject has none.
+	// Keytool and OpenSSL print spaces around an attribute's name. The subject in a client's
+	// principal has none.
 	attributeName = lazyregexp.New(`(^|[^\\],) *([A-Z]+) *= *`)
 )
 
-// NormalizePrincipal returns a principal without what copying and pasting add to it: invisible characters,
-// blanks at its ends, and blanks between the parts of a certificate's subject. Principals are
-// compared exactly, so one with such a slip denies and revokes nothing.
+// NormalizePrincipal returns a principal without the characters that copying and pasting tend to
+// add: invisible characters, leading and trailing spaces, and spaces between the parts of a
+// certificate's subject. Principals are compared exactly, so an ACL with such a typo denies and
+// revokes nothing.
 func NormalizePrincipal(principal string) string {
 	visible := strings.Map(func(r rune) rune {
 		if unicode.In(r, unicode.Cc, unicode.Cf) {

@@ -1,5 +1,7 @@
-// Package audit records logins, refusals and changes as JSON lines. Recording never waits for the disk. Events beyond
-// the rate limits are counted, and the count is recorded in their place.
+// Package audit writes the audit log: authentications, denied requests and administrative changes,
+// as JSON lines. A Logger queues events, so recording never waits for the disk, and File rotates
+// the log by size. Rate limits and byte budgets keep one client from flooding the log. Events
+// beyond them are counted, and the count is recorded in their place.
 package audit
 
 import (
@@ -21,17 +23,17 @@ type Kind string
 // The kinds of events.
 const (
 	Authentication Kind = "login"  // an authentication, successful or not
-	Access         Kind = "access" // a refused request that is no change, a dry run, or a read over HTTP
-	Change         Kind = "change" // an administrative request, allowed or refused
+	Access         Kind = "access" // a denied request other than a change, a dry run, or a read over HTTP
+	Change         Kind = "change" // an administrative request, allowed or denied
 )
 
-// Outcome says what a change has come to.
+// Outcome is the result of a change.
 type Outcome string
 
 // The outcomes.
 const (
 	Done    Outcome = "done"
-	Started Outcome = "started" // the brokers go on working after the response
+	Started Outcome = "started" // the operation continues after the response
 	Partial Outcome = "partial"
 	Failed  Outcome = "failed"
 	Unknown Outcome = "unknown" // it may still take effect, as after a timeout
@@ -42,7 +44,7 @@ const (
 type Event struct {
 	Kind         Kind   `json:"event"`
 	Allowed      bool   `json:"allowed"`
-	Principal    string `json:"principal,omitempty"` // for a failed login, the claimed one
+	Principal    string `json:"principal,omitempty"` // after a failed authentication, the name that the client gave
 	Host         string `json:"host,omitempty"`
 	Listener     string `json:"listener,omitempty"`
 	Mechanism    string `json:"mechanism,omitempty"`
@@ -52,7 +54,7 @@ type Event struct {
 	ResourceType string `json:"resource_type,omitempty"`
 	Resource     string `json:"resource,omitempty"`
 	Rule         string `json:"rule,omitempty"`
-	Detail       string `json:"detail,omitempty"` // the content of a change, or why a login failed
+	Detail       string `json:"detail,omitempty"` // the content of a change, or why authentication failed
 
 	// Only a change has these.
 	Outcome Outcome `json:"outcome,omitempty"`
@@ -61,8 +63,8 @@ type Event struct {
 	// Call identifies the request that caused the event, if it is set. Identical events of one
 	// request are written as one line.
 	Call CallID `json:"-"`
-	// ValidateOnly marks a validate-only request. Such a request changes nothing, and gets only one line
-	// in the log.
+	// ValidateOnly marks a validate-only request. Such a request changes nothing, and gets only one
+	// line in the log.
 	ValidateOnly bool `json:"-"`
 }
 
@@ -75,7 +77,7 @@ type CallID struct {
 // Limits of events per second. They bound the queue; budget.go bounds the bytes.
 const (
 	maxChanges = 20_000 // allowed changes of one principal: one request can hold thousands
-	maxOthers  = 2_000  // other allowed events of one principal, and refusals of everybody
+	maxOthers  = 2_000  // other allowed events of one principal, and denials of all principals
 	maxRepeats = 10     // identical events other than allowed changes, as from a client's retry loop
 )
 
@@ -84,7 +86,7 @@ const (
 	maxRecurring      = 10_000
 )
 
-// maxField is the length at which a text that a client chose is truncated.
+// maxField is the length at which a client-supplied string is truncated.
 const maxField = 1024
 
 const timeLayout = "2006-01-02T15:04:05.000Z"
@@ -109,8 +111,8 @@ type Logger struct {
 	wake chan struct{}
 	lost atomic.Uint64
 
-	// unwritten counts the events that failed writes have lost, until a line of the log says so.
-	// Only Run uses it.
+	// unwritten counts the events that were lost in failed writes, until that count has been
+	// written to the log. Only Run uses it.
 	unwritten map[eventClass]int
 
 	// Run resets these counts every second. While Run waits for the disk they are not reset, which
@@ -122,7 +124,7 @@ type Logger struct {
 	inCall  map[Event]bool            // the events that each request has recorded
 	dropped map[account]droppedCounts // by the account that ran out, or else by event class
 	own     budgetRefillTimes[account]
-	shared  budgetRefillTimes[Kind] // the shared budgets of refusals
+	shared  budgetRefillTimes[Kind] // the budgets that all denials share
 
 	recurring map[Event]time.Time       // when LogRecurring last recorded each event
 	series    budgetRefillTimes[uint64] // see ShouldSample
@@ -148,12 +150,13 @@ func (l *Logger) Log(e Event) {
 	l.logLocked(e)
 }
 
-// LogRecurring records an event unless it has done so in the last ten minutes. It is for what a
-// client does with every request, such as a login or a read over HTTP. Events that differ only in
-// their Request count as one.
+// LogRecurring records an event unless it has done so in the last ten minutes. It is for events
+// that a client causes with every request, such as an authentication or a read over HTTP. Events
+// that differ only in their Request count as one.
 func (l *Logger) LogRecurring(e Event) { l.logUnlessWithin(recurringInterval, e) }
 
-// LogFirst is Log for an event whose repetitions go to LogRecurring.
+// LogFirst records an event like Log, and suppresses its repetitions in later calls of
+// LogRecurring.
 func (l *Logger) LogFirst(e Event) { l.logUnlessWithin(0, e) }
 
 func (l *Logger) logUnlessWithin(interval time.Duration, e Event) {
@@ -184,7 +187,8 @@ func (e *Event) truncateFields() {
 	}
 }
 
-// logLocked reports whether the event has a line.
+// logLocked queues an event unless a limit drops it, and reports whether the event has a line in
+// the log.
 func (l *Logger) logLocked(e Event) bool {
 	if e.Kind == Change && !e.Allowed {
 		e.Outcome = Denied
@@ -214,8 +218,8 @@ func (e Event) callKey() Event {
 	return e
 }
 
-// admit counts an event and charges it to its budgets. If a limit refuses the event, it returns the
-// account that has that limit.
+// admit counts an event and charges it to its budgets. If the event exceeds a limit, admit returns
+// false and the account that has that limit.
 func (l *Logger) admit(e Event) (account, bool) {
 	now, who := l.now(), e.account()
 	everybody := account{eventClass: who.eventClass}
@@ -337,7 +341,8 @@ func (l *Logger) write() {
 	l.Failures.Report(taskhealth.Task{Kind: taskhealth.AuditLog}, err)
 }
 
-// writeLostEventCounts says in the log how many events of each class could not be written.
+// writeLostEventCounts writes one line for each class of events, with the number that could not be
+// written.
 func (l *Logger) writeLostEventCounts(enc *json.Encoder) error {
 	for c, n := range l.unwritten {
 		gap := line{Time: l.now().UTC().Format(timeLayout), Kind: c.kind, Allowed: c.allowed, Dropped: n}

@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// The log rotates by size, so whoever can write to it quickly can erase its history. Therefore each
-// principal has a budget of bytes for each class of events. A budget is a token bucket: a burst
-// that refills at a steady rate. Even if it spends all its budgets, one principal needs hours to
-// fill the files, and suppresses no line of anybody else. Anybody can cause refusals, so all
-// refusals of one kind also share a budget.
+// The log rotates by size, so anyone who can write to it quickly can erase its history. Therefore
+// each principal has a budget of bytes for each class of events. A budget is a token bucket: a
+// burst that refills at a steady rate. Even if it spends all its budgets, one principal needs hours
+// to fill the files, and suppresses no line of another principal. Anybody can cause denials, so all
+// denials of one kind also share a budget.
 
 // budgetSize is the size of a budget: its burst and its rate.
 type budgetSize struct{ burst, perSecond int }
@@ -22,7 +22,7 @@ var (
 	denialBudget         = budgetSize{4 << 20, 16 << 10} // shared by all principals
 )
 
-// eventClass is a set of events that is limited apart from the others.
+// eventClass is a set of events that has its own limits.
 type eventClass struct {
 	kind         Kind
 	allowed      bool
@@ -38,8 +38,8 @@ type account struct {
 	principal, host string
 }
 
-// account returns whom an event is charged to. A failed login is charged to its address, because
-// its user name is unverified.
+// account returns the account that an event is charged to. A failed authentication is charged to
+// the client's address, because its user name is unverified.
 func (e Event) account() account {
 	a := account{eventClass: eventClass{e.Kind, e.Allowed, e.ValidateOnly}}
 	if e.Kind != Authentication || e.Allowed {

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// The volume of refusals in the audit log is bounded.
+// The volume of denials in the audit log is bounded.
 func TestFailedAuthenticationsCannotRotateOutOldEvents(t *testing.T) {
 	var out bytes.Buffer
 	record(t, func() io.Writer { return &out }, func(l *Logger) {

@@ -5,10 +5,11 @@ import (
 	"time"
 )
 
-// A consumer that assigns its partitions itself sends the same commit as a tool that resets a
-// group. But it does so again and again. LogRecurring would also swallow a person's second reset,
-// so each connection has a small budget of lines for each group. A second budget, for all
-// connections of a user from one address, holds back applications that connect for each commit.
+// A consumer that assigns its partitions manually sends the same offset commit as a tool that
+// resets a group, but sends it repeatedly. LogRecurring would also suppress an operator's second
+// reset, so these events are sampled instead: each connection has a small budget of lines for each
+// group. A second budget, for all connections of a user from one address, limits applications that
+// reconnect for each commit.
 const (
 	connectionBurst, connectionInterval = 3, recurringInterval
 	userBurst, userInterval             = 20, time.Minute
@@ -18,8 +19,8 @@ const (
 
 var seriesSeed = maphash.MakeSeed()
 
-// ShouldSample reports whether an event that may be an application's routine is to be logged. Each
-// outcome has its own budgets, so that failed attempts do not hide the one that succeeds.
+// ShouldSample reports whether to log an event that may be routine for an application. Each outcome
+// has its own budgets, so that failed attempts do not hide the one that succeeds.
 func (l *Logger) ShouldSample(e Event) bool {
 	key := Event{Principal: e.Principal, Host: e.Host, Resource: e.Resource, Outcome: e.Outcome}
 	user := maphash.Comparable(seriesSeed, key)

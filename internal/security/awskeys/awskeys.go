@@ -1,5 +1,5 @@
-// Package awskeys finds and renews AWS credentials, for the object store and for logins to Amazon
-// MSK.
+// Package awskeys finds and refreshes AWS credentials, for the object store and for IAM
+// authentication with Amazon MSK. See Chain for the sources that it tries.
 package awskeys
 
 import (
@@ -21,30 +21,32 @@ import (
 const (
 	// requestTimeout is the timeout of one request for a role's credentials.
 	requestTimeout = 5 * time.Second
-	// refreshRetryInterval is the time between two attempts to renew credentials that are still valid.
+	// refreshRetryInterval is the time between two attempts to refresh credentials that are still
+	// valid.
 	refreshRetryInterval = 30 * time.Second
 )
 
-// Options says where a Chain looks.
+// Options configures the sources that a Chain tries.
 type Options struct {
 	AccessKey, SecretKey string
 	Profile              string // if set, only this profile of the shared AWS files counts
-	Role                 bool   // services may be asked for a role's credentials
+	Role                 bool   // credential services may be called for a role's credentials
 	Region               string // of the service that exchanges a web identity
 	Transport            func() http.RoundTripper
 }
 
-// MissingError says that no credentials are configured, so that it is useless to try again.
+// MissingError means that no credentials are configured, so a retry cannot succeed.
 type MissingError struct{ Reason string }
 
 func (e *MissingError) Error() string { return "no credentials: " + e.Reason }
 
 // Chain tries the given keys, the AWS_* environment variables, the shared AWS files, and then the
-// role of the pod, container or instance. Unlike minio-go's own chain, it says why it found no
+// role of the pod, container or instance. Unlike minio-go's own chain, it reports why it found no
 // credentials, and never falls back to anonymous access. It is safe for concurrent use.
 //
-// Credentials that expire are renewed in the last fifth of their life. If that fails, they stay in
-// use until they expire, and the renewal is tried again after a pause: every caller waits for it.
+// Temporary credentials are refreshed in the last fifth of their lifetime. If that fails, they stay
+// in use until they expire. The refresh is retried only after a delay, because every caller waits
+// for it.
 type Chain struct {
 	o Options
 
@@ -52,7 +54,7 @@ type Chain struct {
 	found   credentials.Provider // nil: the last search has failed
 	last    credentials.Value    // the result of the last search that succeeded
 	retryAt time.Time            // until when last is used after a failed search
-	warned  string               // the last failure of the profile that was told
+	warned  string               // the last profile failure that was reported
 }
 
 // New returns a Chain. It does no I/O.
@@ -94,7 +96,7 @@ func (c *Chain) search(ctx context.Context) (credentials.Value, error) {
 		providers = []credentials.Provider{&credentials.FileAWSCredentials{Profile: c.o.Profile}}
 	}
 	for _, p := range providers {
-		// No message has err, which may quote a line with a secret.
+		// err is left out of all messages, because it may quote a line with a secret.
 		switch v, err := p.RetrieveWithCredContext(cc); {
 		case err == nil && v.AccessKeyID != "" && v.SecretAccessKey != "":
 			c.found, c.warned = p, ""
@@ -142,8 +144,8 @@ func roleError(err error) error {
 	return fmt.Errorf("cannot get credentials for the IAM role: %s", err)
 }
 
-// roleOnlyTransport refuses all requests to credential services unless Options.Role is set. Without it, a
-// profile in the shared AWS file could also cause such a request.
+// roleOnlyTransport rejects all requests to credential services unless Options.Role is set. Without
+// it, a profile in the shared AWS file could also cause such a request.
 type roleOnlyTransport Options
 
 func (g roleOnlyTransport) RoundTrip(r *http.Request) (*http.Response, error) {

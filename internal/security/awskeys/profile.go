@@ -13,13 +13,14 @@ import (
 
 type warnKey struct{}
 
-// WithWarnings returns a context with which Chain.Get tells warn of a profile that it passes over.
-// A context reaches a login through the client library, and a parameter would not.
+// WithWarnings returns a context with which Chain.Get calls warn when it skips a profile that has
+// failed. It uses the context because a parameter could not be passed through the Kafka client
+// library to the SASL mechanism.
 func WithWarnings(ctx context.Context, warn func(string)) context.Context {
 	return context.WithValue(ctx, warnKey{}, warn)
 }
 
-// warnOfProfile names the failure of the profile, but not again at each renewal.
+// warnOfProfile reports the failure of the profile once, and not again at each refresh.
 func (c *Chain) warnOfProfile(ctx context.Context) {
 	name := cmp.Or(os.Getenv("AWS_PROFILE"), "default")
 	warn, _ := ctx.Value(warnKey{}).(func(string))
@@ -30,8 +31,9 @@ func (c *Chain) warnOfProfile(ctx context.Context) {
 	}
 }
 
-// profileFailure says why a profile has given no keys, or returns "" if it is not meant to. It
-// looks at the files itself: minio-go's errors may quote a secret, and it has none for role_arn.
+// profileFailure returns why a profile has provided no keys, or "" if it is not meant to provide
+// any. It reads the files itself, because minio-go's errors may quote a secret, and minio-go
+// returns no error for role_arn.
 func profileFailure(name string) string {
 	settings, err := settingsOf(name)
 	has := func(names ...string) bool {

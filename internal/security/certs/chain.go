@@ -12,10 +12,10 @@ const (
 	expiryWarning = 30 * day
 )
 
-// Chain is a certificate and then its issuers. It ends when the first of them ends.
+// Chain is a certificate followed by its issuers. It expires when the first of them expires.
 type Chain []*x509.Certificate
 
-// LongestLasting returns the chain that ends last, since a peer needs only one of them.
+// LongestLasting returns the chain that expires last, since a peer needs only one valid chain.
 func LongestLasting(chains [][]*x509.Certificate) Chain {
 	return slices.MaxFunc(chains, func(a, b []*x509.Certificate) int { return Chain(a).expiry().Compare(Chain(b).expiry()) })
 }
@@ -28,11 +28,12 @@ func (c Chain) expiry() time.Time { return c.firstToExpire().NotAfter }
 
 func byExpiry(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
 
-// RenewalLeadTime is how long before its end a certificate should have been renewed. It is shorter than what
-// tools leave: cert-manager is often set to 15 of 90 days, and Vault's agent leaves as little as 7 %.
+// RenewalLeadTime returns how long before its expiry a certificate should have been renewed. It is
+// shorter than the lead time of automatic renewal tools: cert-manager is often set to 15 of 90
+// days, and Vault's agent leaves as little as 7 %.
 func RenewalLeadTime(c *x509.Certificate) time.Duration {
 	switch lifetime := c.NotAfter.Sub(c.NotBefore); {
-	case lifetime <= 35*day: // nobody renews these by hand
+	case lifetime <= 35*day: // such certificates are renewed automatically
 		return lifetime / 20
 	case lifetime < 120*day:
 		return min(14*day, lifetime/4)
@@ -40,13 +41,13 @@ func RenewalLeadTime(c *x509.Certificate) time.Duration {
 	return expiryWarning
 }
 
-// RenewalLeadTimeOf is RenewalLeadTime for a certificate of the chain. An authority gets at least the notice of the
-// leaf, whose life it cuts short.
+// RenewalLeadTimeOf is RenewalLeadTime for a certificate of the chain. A CA gets at least the lead
+// time of the leaf, because its expiry also invalidates the leaf.
 func (c Chain) RenewalLeadTimeOf(x *x509.Certificate) time.Duration {
 	return max(RenewalLeadTime(x), RenewalLeadTime(c[0]))
 }
 
-// dueForRenewal returns the certificate that must be renewed first, or nil if there is still time.
+// dueForRenewal returns the certificate that must be renewed first, or nil if none is due yet.
 func (c Chain) dueForRenewal(now time.Time) (first *x509.Certificate) {
 	for _, x := range c {
 		if x.NotAfter.Sub(now) < c.RenewalLeadTimeOf(x) && (first == nil || byExpiry(x, first) < 0) {
@@ -56,8 +57,8 @@ func (c Chain) dueForRenewal(now time.Time) (first *x509.Certificate) {
 	return first
 }
 
-// describeDueCA names the authority that is due, with its end. It is empty if none is, or if the
-// leaf is due before it.
+// describeDueCA returns the name and expiry of the CA that is due for renewal. It returns "" if no
+// CA is due, or if the leaf is due first.
 func (c Chain) describeDueCA(now time.Time) string {
 	if x := c.dueForRenewal(now); x != nil && x != c[0] {
 		verb := "is valid until"
@@ -81,8 +82,9 @@ func (c Chain) checkDates(now time.Time) error {
 	return nil
 }
 
-// withIssuers adds the issuers that are among some certificates, valid or not. Of several copies of an
-// issuer it prefers one that is valid, and then the one that ends last.
+// withIssuers extends the chain with the issuers that it finds among the given certificates, valid
+// or not. If an issuer has several certificates, it prefers a valid one, and then the one that
+// expires last.
 func (c Chain) withIssuers(among []*x509.Certificate, now time.Time) Chain {
 	for !hasSigned(c.top(), c.top()) {
 		issuers := slices.DeleteFunc(slices.Clone(among), func(x *x509.Certificate) bool {

@@ -12,22 +12,24 @@ import (
 	"time"
 )
 
-// A listener remembers the clients whose next login is at risk, one entry for each subject. An
-// entry outlasts its connections by about a week, so that a nightly job is noticed too, but ends
-// once that subject uses only a later certificate. A short-lived certificate counts only at a
-// handshake, because its connection stays open while the client renews it again and again.
+// A listener tracks the clients whose next TLS handshake may fail, with one entry for each subject.
+// An entry is kept for about a week after its connections close, so that a nightly job is noticed
+// too, but is removed once that subject uses only a newer certificate. A short-lived certificate is
+// considered only at a handshake, because its connection stays open while the client keeps renewing
+// it.
 
 const (
-	maxClients = 100              // of one listener; those that end first are kept
-	stillOpen  = 10 * time.Second // an open connection is checked many times within this
+	maxClients = 100              // per listener; those that expire first are kept
+	stillOpen  = 10 * time.Second // an open connection is checked many times within this period
 )
 
-// ClientStatus describes a client's certificate that is in use, and ends soon or has lost its CA.
+// ClientStatus describes a client certificate that is in use, and that expires soon or whose CA is
+// no longer trusted.
 type ClientStatus struct {
 	Listener, Subject string
 	Expires           time.Time // of its chain
 	DueCA             string    // see Status
-	Untrusted         bool      // a connection has outlasted the removal of its CA from the trust store
+	Untrusted         bool      // its CA was removed from the trust store while the connection was open
 }
 
 type clientsAtRisk struct {
@@ -40,7 +42,8 @@ type clientAtRisk struct {
 	seen, until time.Time
 }
 
-// CheckHandshake is Check for a client's handshake. It also notes a certificate that ends soon.
+// CheckHandshake is Check for a client's handshake. It also records a certificate that expires
+// soon.
 func (s *Source) CheckHandshake(state tls.ConnectionState) error {
 	err := s.Check(state)
 	if err == nil && len(state.VerifiedChains) > 0 {
@@ -49,7 +52,7 @@ func (s *Source) CheckHandshake(state tls.ConnectionState) error {
 	return err
 }
 
-// CheckOpenConnection is CheckHandshake for a connection that is open. Call it about once a second.
+// CheckOpenConnection is CheckHandshake for an established connection. Call it about once a second.
 func (s *Source) CheckOpenConnection(state tls.ConnectionState) error {
 	err := s.Check(state)
 	if err == nil && len(state.VerifiedChains) > 0 {
@@ -79,10 +82,10 @@ func (cs *clientsAtRisk) noteOpen(verified [][]*x509.Certificate, trusted []*x50
 	}
 }
 
-// stillTrusted returns the chains of an earlier handshake as they end in today's trust store, where
-// an authority may have been removed or prolonged. It compares keys, which is cheap.
+// stillTrusted rebuilds the chains of an earlier handshake against the current trust store, in
+// which a CA may have been removed or renewed. It compares public keys, which is cheap.
 func stillTrusted(verified [][]*x509.Certificate, trusted []*x509.Certificate) (chains [][]*x509.Certificate) {
-	if len(trusted) == 0 { // the system's authorities are read only once
+	if len(trusted) == 0 { // the system's CAs are read only once
 		return verified
 	}
 	for _, chain := range verified {
@@ -107,7 +110,7 @@ func (cs *clientsAtRisk) add(chain Chain, untrusted bool, now time.Time) {
 		return
 	case c != nil && c.Untrusted == untrusted && c.Expires.Equal(chain.expiry()):
 	case c != nil && now.Sub(c.seen) < stillOpen && (c.Untrusted || !untrusted && c.Expires.Before(chain.expiry())):
-		return // another instance of the client is worse off
+		return // another instance of the client has a more urgent problem
 	default:
 		c = &clientAtRisk{
 			Subject: fmt.Sprintf("%.200s", chain[0].Subject), Expires: chain.expiry(), DueCA: chain.describeDueCA(now),
@@ -121,7 +124,8 @@ func (cs *clientsAtRisk) add(chain Chain, untrusted bool, now time.Time) {
 	}
 }
 
-// makeRoom reports whether there is a place for a certificate with this end.
+// makeRoom reports whether there is space for a certificate that expires at end. If the table is
+// full, it evicts the entry that expires last, provided that this is later than end.
 func (cs *clientsAtRisk) makeRoom(end, now time.Time) bool {
 	if cs.bySubject == nil {
 		cs.bySubject = map[string]*clientAtRisk{}

@@ -14,22 +14,22 @@ import (
 	"time"
 )
 
-// Certificate revocation lists (RFC 5280) come from one file, which the operator renews. Whatever
-// happens to that file, a revoked certificate stays revoked and the others keep working: a list
-// past its next update is still enforced, and a list stays in force until one of the same authority
-// replaces it that is no older. Refusing all peers instead would turn a late cron job into an
-// outage. The lists in force are saved, so that this also holds across a restart.
+// Certificate revocation lists (CRLs, RFC 5280) come from one file, which the operator updates.
+// Whatever happens to that file, a revoked certificate stays revoked and the others keep working: a
+// list past its next update time is still enforced, and a list stays in effect until it is replaced
+// by one from the same CA that is no older. Rejecting all peers instead would turn a late cron job
+// into an outage. The lists in effect are saved, so that this also holds across a restart.
 
 // ErrRevoked means that a certificate is on a revocation list.
 var ErrRevoked = errors.New("the certificate is revoked")
 
 const (
-	reasonRemoveFromCRL = 8 // marks an entry of a delta list that takes a revocation back
+	reasonRemoveFromCRL = 8 // marks an entry of a delta list that cancels a revocation
 	derSequence         = 0x30
 	pemList             = "X509 CRL"
 )
 
-// revocations is the immutable set of lists in force.
+// revocations is the immutable set of revocation lists in effect.
 type revocations struct {
 	text  string // of the file
 	lists []revocationList
@@ -46,14 +46,14 @@ type revocationList struct {
 }
 
 // isIssuedBy reports whether the list comes from this issuer. It compares key ids too, because the
-// old and the new authority of a rotation may have the same name.
+// old and the new CA of a rotation may have the same name.
 func (l revocationList) isIssuedBy(issuer, keyID []byte) bool {
 	return bytes.Equal(l.issuer, issuer) && (len(l.keyID) == 0 || len(keyID) == 0 || bytes.Equal(l.keyID, keyID))
 }
 
-// Check returns an error that wraps ErrRevoked if the peer's certificate or one of its authorities
-// is revoked. It serves as tls.Config.VerifyConnection, and for connections that are open. An
-// authority of which there has never been a list has revoked nothing.
+// Check returns an error that wraps ErrRevoked if the peer's certificate or one of its CAs is
+// revoked. It serves as tls.Config.VerifyConnection, and also checks established connections. A CA
+// for which no list has ever been loaded has revoked nothing.
 func (m *Material) Check(state tls.ConnectionState) error {
 	if m.revoked == nil {
 		return nil
@@ -111,7 +111,7 @@ func splitLists(text string) (encoded [][]byte, err error) {
 	begun := bytes.Count(rest, []byte(pemBegin))
 	if begun == 0 {
 		if len(encoded) == 0 || len(bytes.TrimSpace(rest)) > 0 {
-			encoded = append(encoded, rest) // parseList says what is wrong with it
+			encoded = append(encoded, rest) // parseList reports what is wrong with it
 		}
 		return encoded, nil
 	}
@@ -145,8 +145,8 @@ func parseLists(text string, trusted []*x509.Certificate) (lists []revocationLis
 }
 
 // parseList parses one revocation list, and verifies its signature if the trust store has the
-// issuer. The list of an intermediate authority, whose certificate only peers send, is enforced
-// without verification. That is safe, because a list can only refuse certificates.
+// issuer. The list of an intermediate CA, whose certificate only peers send, is enforced without
+// verification. That is safe, because a list can only cause certificates to be rejected.
 func parseList(der []byte, trusted []*x509.Certificate) (revocationList, error) {
 	parsed, err := x509.ParseRevocationList(der)
 	if err != nil {
@@ -176,7 +176,7 @@ func (l revocationList) issuersAmong(trusted []*x509.Certificate) []*x509.Certif
 	})
 }
 
-// mergeWith returns r with those of the earlier lists that none of its own replaces.
+// mergeWith returns r plus the earlier lists that none of its own lists replaces.
 func (r *revocations) mergeWith(earlier []revocationList) *revocations {
 	all := &revocations{text: r.text, lists: slices.Clone(r.lists)}
 	for _, before := range earlier {
@@ -192,8 +192,9 @@ func (r *revocations) mergeWith(earlier []revocationList) *revocations {
 	return all
 }
 
-// checkCurrent returns an error if the file has a list that is overdue or older than the one in
-// force, or has lost that of a trusted authority. Any other authority may have been retired.
+// checkCurrent returns an error if a list in the file is overdue or older than the one in effect,
+// or if the list of a trusted CA is no longer in the file. The list of any other CA may be absent,
+// because that CA may have been retired.
 func (r *revocations) checkCurrent(path string, trusted []*x509.Certificate, now time.Time) error {
 	if r == nil {
 		return nil

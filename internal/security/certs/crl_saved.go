@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// savedListsPath returns the file for the source's lists in force, or "" if none are saved.
+// savedListsPath returns the file for the source's current revocation lists, or "" if none are
+// saved.
 func (w *Watcher) savedListsPath(s *Source) string {
 	if w.Dir == "" || s.Current().revoked == nil {
 		return ""
@@ -17,7 +18,8 @@ func (w *Watcher) savedListsPath(s *Source) string {
 	return filepath.Join(w.Dir, "revoked-"+url.PathEscape(s.name)+".crl")
 }
 
-// restoreLists puts the lists of the last run back in force, unless newer ones replace them.
+// restoreLists reinstates the revocation lists that were saved before the restart, unless newer
+// ones replace them.
 func (w *Watcher) restoreLists(s *Source) error {
 	path := w.savedListsPath(s)
 	if path == "" {
@@ -40,8 +42,8 @@ func (w *Watcher) readSavedLists(path string) ([]revocationList, error) {
 	return parseLists(string(text), nil)
 }
 
-// saveLists saves the lists in force if they have changed. Open leaves that to the first reload,
-// because it may run before the data directory is made and locked.
+// saveLists saves the current revocation lists if they have changed. Open leaves that to the first
+// reload, because it may run before the data directory is created and locked.
 func (w *Watcher) saveLists(s *Source) error {
 	path, current := w.savedListsPath(s), s.Current().revoked
 	if path == "" || current == s.saved {

@@ -7,14 +7,17 @@ import (
 	"strings"
 )
 
-// Go's x509 refuses two things that Java accepts and that old clusters have. A company cannot issue
-// new certificates for a cluster just to leave it, so both are accepted here.
+// Go's x509 package rejects two things that Java accepts and that old clusters still use: negative
+// serial numbers, and a host name in the common name. A company cannot reissue a cluster's
+// certificates just to migrate away from it, so both are accepted here.
 
 // AcceptNegativeSerials lets this process read certificates with a negative serial number, as Go
-// did before 1.23, unless GODEBUG says otherwise. Call it before a store is read or a peer is met.
+// did before 1.23, unless GODEBUG overrides that. Call it before reading a store or connecting to a
+// peer.
 //
-// It sets the variable, which the runtime follows. A directive in go.mod would not reach a program
-// that embeds a broker, and a parser of our own would reach neither crypto/tls nor go-pkcs12.
+// It sets the environment variable, which the runtime watches. A directive in go.mod would not
+// apply to a program that embeds a broker, and a custom parser would be used by neither crypto/tls
+// nor go-pkcs12.
 func AcceptNegativeSerials() {
 	const variable, setting = "GODEBUG", "x509negativeserial="
 	if now := os.Getenv(variable); !strings.Contains(now, setting) {

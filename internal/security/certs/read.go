@@ -1,5 +1,10 @@
-// Package certs reads keys and certificates in the formats that Kafka accepts, reloads them when their files change,
-// and maps certificate subjects to user names. As in Java, the content decides the format, not the configured type.
+// Package certs manages TLS certificates. It reads keys and certificates in the formats that Kafka
+// accepts (PEM, JKS and PKCS12), and maps certificate subjects to user names (Rules). As in Java,
+// the format is detected from the content, and not from the configured type.
+//
+// A Config names a key store, a trust store and revocation lists. A Source provides their current
+// content as Material. A Watcher reloads each Source when its files change, rejects a new
+// certificate that peers would not accept (Verify), and reports certificates that expire soon.
 package certs
 
 import (
@@ -36,7 +41,8 @@ const (
 // IsKeyMismatch reports whether a key store has a key, but no certificate for it.
 func IsKeyMismatch(err error) bool { return errors.Is(err, errKeyMismatch) }
 
-// IsWrongPassword reports whether a store could not be read for lack of the right password.
+// IsWrongPassword reports whether a store could not be read because its password is wrong or
+// missing.
 func IsWrongPassword(err error) bool {
 	return errors.Is(err, errStorePassword) || errors.Is(err, errKeyPassword)
 }
@@ -177,7 +183,8 @@ func (c *storeContents) addKey(der []byte) error {
 
 const pemBegin = "-----BEGIN "
 
-// encoding/pem needs real line ends. Settings and environment variables also bring spaces or a literal \n.
+// encoding/pem needs real line breaks, but PEM text in settings and environment variables may have
+// spaces or a literal \n instead.
 var (
 	pemBlock = lazyregexp.New(`(?s)` + pemBegin + `([A-Z0-9 ]+)-----(.*?)-----END [A-Z0-9 ]+-----`)
 	pemSpace = strings.NewReplacer(`\n`, "", `\r`, "", `\`, "", " ", "", "\t", "")

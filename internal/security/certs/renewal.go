@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// Verify judges the certificate against the trust store and, between brokers, the revocation lists.
+// Verify checks the certificate against the trust store and, on the cluster port, against the
+// revocation lists.
 func (m *Material) Verify(role Role, now time.Time) VerifyResult {
 	v := Verify(m.presented, m.Trusted, role, now)
 	if v.Fault == nil && role == ClusterPort {
@@ -18,8 +19,8 @@ func (m *Material) Verify(role Role, now time.Time) VerifyResult {
 	return v
 }
 
-// checkRenewal returns an error if peers that accept old may reject renewed. It is asked again
-// at every reload, so a listener takes a rejected renewal once the old certificate has expired.
+// checkRenewal returns an error if peers that accept old may reject renewed. It runs again at every
+// reload, so a listener accepts a previously rejected renewal once the old certificate has expired.
 func (c Config) checkRenewal(old *Material, renewed Material, now time.Time) error {
 	renewed.revoked = old.revoked
 	was, is := old.Verify(c.Role, now), renewed.Verify(c.Role, now)
@@ -29,7 +30,7 @@ func (c Config) checkRenewal(old *Material, renewed Material, now time.Time) err
 	switch {
 	case onlyTrust && (c.Role == Listener || was.Fault != nil): // nothing may delay the removal of a CA
 		return nil
-	case is.Fault != nil && is.Fault.Error() != fmt.Sprint(was.Fault): // the peers may put up with an old fault
+	case is.Fault != nil && is.Fault.Error() != fmt.Sprint(was.Fault): // the peers may tolerate a fault that the old certificate had too
 		return is.Fault
 	case c.Role == Listener && now.After(was.Chain.expiry()): // no client accepts the old one
 		return nil
@@ -59,20 +60,21 @@ func (c Config) checkRenewal(old *Material, renewed Material, now time.Time) err
 	return nil
 }
 
-// verification is the verdict on the material that a source has in use.
+// verification caches the VerifyResult for the material that a source currently uses.
 //
-// A listener whose trust store lacks its old CA cannot tell a planned change of that CA from a slip.
-// So it takes the new certificate, and warns for a day.
-// It also warns of a certificate that is weaker than the old one.
+// If a listener's trust store does not contain its old CA, the listener cannot distinguish a
+// planned change of that CA from a mistake. So it accepts the new certificate, and warns for a day.
+// It also warns about a certificate that is weaker than the old one.
 type verification struct {
 	VerifyResult
 	material *Material
 
-	previous *Material // what was in use before such a change; nil: there is none to warn of
+	previous *Material // the material before such a change; nil: no warning is needed
 	changed  time.Time
 }
 
-// update judges the material again if the outcome can have changed, and reports whether it is new.
+// update verifies the material again if the result may have changed, and reports whether the
+// material is new.
 func (j *verification) update(m *Material, role Role, now time.Time) (isNew bool) {
 	if now.Sub(j.changed) > day {
 		j.previous = nil
@@ -92,7 +94,8 @@ func (j *verification) update(m *Material, role Role, now time.Time) (isNew bool
 	return isNew
 }
 
-// haveSameCA reports whether the CA at which the old key store ends also vouches for the new one.
+// haveSameCA reports whether the CA at the top of the old key store's chain has also signed the new
+// chain.
 func haveSameCA(old, renewed *Material, now time.Time) bool {
 	top := Verify(old.presented, nil, Listener, now).Chain.top()
 	keyID := top.AuthorityKeyId
@@ -106,7 +109,7 @@ func haveSameCA(old, renewed *Material, now time.Time) bool {
 	})
 }
 
-// warning says why clients may refuse the certificate. It is empty if there is no reason.
+// warning returns why clients may reject the certificate, or "" if there is no reason.
 func (j *verification) warning() string {
 	if j.Warning == nil && j.previous != nil {
 		return fmt.Sprintf("the new certificate was issued by a different CA, %q, which clients might not trust",

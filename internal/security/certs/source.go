@@ -18,7 +18,8 @@ import (
 
 const maxFileBytes = 16 << 20
 
-// Config says where a key and the trusted certificates are. A store is either a path or PEM text.
+// Config specifies the location of a key and of the trusted certificates. A store is either a path
+// or PEM text.
 type Config struct {
 	KeyStore         string // path
 	KeyFile          string // path of a PEM key, if KeyStore has only the chain
@@ -209,7 +210,7 @@ func (s *Source) publish(stores *Material, revoked *revocations) {
 		m.revoked = revoked
 		s.current.Store(&m)
 		if old != nil && !slices.EqualFunc(old.Trusted, m.Trusted, (*x509.Certificate).Equal) {
-			s.clients.reset() // their chains may end otherwise now
+			s.clients.reset() // their chains may now lead to other CAs
 		}
 	}
 }

@@ -8,11 +8,11 @@ type Status struct {
 	Expires           time.Time // of its chain
 	Expiring          bool      // it is time to renew it, or one of its CAs
 	Rejected          bool      // a renewal was rejected
-	CRLProblem        string    // why the revocation lists are not up to date; the last good ones stay in force
+	CRLProblem        string    // why the revocation lists are not up to date; the last valid ones stay in effect
 	Rejection         string    // why the renewal was rejected
-	DueCA             string    // says which CA ends when, if that is what must be renewed
+	DueCA             string    // the CA that must be renewed and its expiry, if any
 	Fault, Doubt      string    // see VerifyResult
-	NewIssuer         bool      // the doubt has come with a recent renewal
+	NewIssuer         bool      // Warning was caused by a recent renewal
 	Weak              bool      // see VerifyResult
 	Expired           bool      // Expires has passed
 }
@@ -34,7 +34,7 @@ func (w *Watcher) Status() (all []Status) {
 	return all
 }
 
-// Clients describes the certificates of the clients whose next login is at risk.
+// Clients describes the certificates of the clients whose next TLS handshake may fail.
 func (w *Watcher) Clients() (all []ClientStatus) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -13,34 +13,35 @@ import (
 	"time"
 )
 
-// Role says to whom a certificate is presented.
+// Role is the purpose for which a certificate is presented.
 type Role int
 
 // The roles.
 const (
-	// Listener is a port for clients. The broker does not know what they trust, and Java accepts
-	// chains that Go refuses. So only dates, usage and its CAs' limits can prove it wrong.
+	// Listener is a port for clients. The broker does not know which CAs they trust, and Java
+	// accepts chains that Go rejects. So the certificate counts as invalid only because of its
+	// dates, its usage or the constraints of its CAs.
 	Listener Role = iota
 	// ClusterPort is both ends of a connection between brokers, which all have the same CA file.
 	ClusterPort
-	// Client logs in at a listener.
+	// Client authenticates a client to a listener.
 	Client
 	// AnyRole needs no particular usage.
 	AnyRole
 )
 
-// VerifyResult is what a peer will make of a certificate.
+// VerifyResult predicts whether a peer will accept a certificate.
 type VerifyResult struct {
 	Chain   Chain // as far as it is known; never empty
-	Fault   error // why peers refuse it
-	Warning error // why they may refuse it, depending on what they trust
-	Weak    bool  // the doubt is about a key or a signature, and not about the issuer
+	Fault   error // why peers will reject it
+	Warning error // why peers may reject it, depending on what they trust
+	Weak    bool  // Warning is about a key or a signature, and not about the issuer
 
-	trusted bool // the chain leads to an authority of the trust store or of the system
+	trusted bool // the chain leads to a CA of the trust store or of the system
 }
 
-// Verify judges a certificate as its peer will. presented is the certificate and then the others of
-// its key store, of which only those count that the best chain needs.
+// Verify checks a certificate as its peer will. presented is the certificate followed by the others
+// in its key store, of which only those in the best chain are considered.
 func Verify(presented, trusted []*x509.Certificate, role Role, now time.Time) VerifyResult {
 	strict := role == ClusterPort && len(trusted) > 0
 	o := x509.VerifyOptions{
@@ -53,7 +54,7 @@ func Verify(presented, trusted []*x509.Certificate, role Role, now time.Time) Ve
 		o.Roots = nil // the system's
 		chains, verifyErr = presented[0].Verify(o)
 	}
-	// Go returns no chain with its error, and does not say which certificate is at fault.
+	// Go returns no chain with its error, and does not identify the certificate that is at fault.
 	v := VerifyResult{Chain: Chain{presented[0]}.withIssuers(slices.Concat(trusted, presented), now)}
 	if verifyErr == nil {
 		v.Chain = LongestLasting(chains)
@@ -82,7 +83,8 @@ func Verify(presented, trusted []*x509.Certificate, role Role, now time.Time) Ve
 	return v
 }
 
-// forbiddenByIssuer returns a refusal if a CA's path length or name constraints have caused it.
+// forbiddenByIssuer returns verifyErr if it was caused by a CA's path length or name constraints,
+// and nil otherwise.
 func forbiddenByIssuer(verifyErr error) error {
 	e, ok := errors.AsType[x509.CertificateInvalidError](verifyErr)
 	if ok && (e.Reason == x509.TooManyIntermediates || e.Reason == x509.CANotAuthorizedForThisName) {
@@ -91,7 +93,8 @@ func forbiddenByIssuer(verifyErr error) error {
 	return nil
 }
 
-// checkStrength finds what OpenSSL and Java refuse unless they are told otherwise.
+// checkStrength returns an error for the keys and signatures that OpenSSL and Java reject by
+// default.
 func (c Chain) checkStrength() error {
 	for _, x := range c {
 		if key, ok := x.PublicKey.(*rsa.PublicKey); ok && key.N.BitLen() < 2048 {
@@ -108,9 +111,9 @@ func (c Chain) checkStrength() error {
 	return nil
 }
 
-// allowForOtherTrust adapts the chain to peers whose trust store is not known. OpenSSL goes on to
-// the root even if it trusts an intermediate. And an outdated certificate above the issuer may be
-// the cross-signed copy of a root that the peers have in a newer form.
+// allowForOtherTrust adapts the chain to peers whose trust store is not known. OpenSSL follows the
+// chain up to the root even if it trusts an intermediate. And an expired certificate above the
+// issuer may be the cross-signed version of a root that the peers have in a newer form.
 func (v *VerifyResult) allowForOtherTrust(trusted []*x509.Certificate, now time.Time) {
 	if whole := v.Chain.withIssuers(trusted, now); whole.checkDates(now) == nil {
 		v.Chain = whole
@@ -122,10 +125,10 @@ func (v *VerifyResult) allowForOtherTrust(trusted []*x509.Certificate, now time.
 	}
 }
 
-// checkBothEnds finds an authority that is limited to servers or to clients.
+// checkBothEnds returns an error if a CA in the chain is limited to servers or to clients.
 func checkBothEnds(leaf *x509.Certificate, o x509.VerifyOptions) error {
 	for _, usage := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
-		o.KeyUsages = []x509.ExtKeyUsage{usage} // of several, any one would do
+		o.KeyUsages = []x509.ExtKeyUsage{usage} // with several usages, Verify would accept any one
 		if _, err := leaf.Verify(o); err != nil {
 			return fmt.Errorf("the certificate's CAs do not allow both serverAuth and clientAuth: %w", err)
 		}
@@ -134,7 +137,7 @@ func checkBothEnds(leaf *x509.Certificate, o x509.VerifyOptions) error {
 }
 
 // CheckUsage returns an error if a certificate was not issued for a role. On the cluster port, that
-// keeps out most client certificates if one authority signs both kinds.
+// rejects most client certificates if one CA signs both kinds.
 func CheckUsage(leaf *x509.Certificate, role Role) error {
 	isMissing := func(usage x509.ExtKeyUsage) bool {
 		return len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0 && !slices.Contains(leaf.ExtKeyUsage, usage) &&
@@ -161,7 +164,8 @@ func poolOf(all []*x509.Certificate) *x509.CertPool {
 	return pool
 }
 
-// hasSigned also accepts SHA-1, which CheckSignatureFrom refuses and some clients do not.
+// hasSigned reports whether issuer has signed c. Unlike CheckSignatureFrom it accepts SHA-1, as
+// some clients do.
 func hasSigned(issuer, c *x509.Certificate) bool {
 	return bytes.Equal(issuer.RawSubject, c.RawIssuer) &&
 		issuer.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil

@@ -21,7 +21,7 @@ type Watcher struct {
 	// These may be set before the first Open.
 	Failures *taskhealth.Tracker
 	FS       vfs.FS
-	Dir      string // where on FS the revocation lists in force are saved
+	Dir      string // where on FS the current revocation lists are saved
 
 	log                              *slog.Logger
 	expiry, due, failed, listProblem *prometheus.GaugeVec
@@ -83,7 +83,8 @@ func (w *Watcher) Reconfigure(s *Source, c Config) error {
 	return s.switchTo(c, time.Now())
 }
 
-// Clone returns an unwatched copy of a source, on which a change can be tried. The copy of nil is nil.
+// Clone returns an unwatched copy of a source, on which a change can be tried. The copy of nil is
+// nil.
 func (w *Watcher) Clone(s *Source) *Source {
 	if s == nil {
 		return nil

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// No timeout of a request helps here, so only the socket can notice.
+// The request timeout is too long to matter here, so only the socket can detect the dead peer.
 func TestBrokerClientDetectsADeadPeer(t *testing.T) {
 	testkit.SlowParallel(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -43,7 +43,7 @@ func TestBrokerClientDetectsADeadPeer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = l.Close() // a second attempt is refused
+	_ = l.Close() // a second attempt cannot connect
 	dropAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
 	_ = raw.Control(func(fd uintptr) {
 		err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll)

@@ -14,25 +14,26 @@ import (
 )
 
 // A mirror's settings go into the metadata log, and from there into snapshots and backups. Each
-// secret is therefore sealed with AES-256-GCM under a key that only the brokers' own settings hold.
+// secret is therefore sealed: it is encrypted with AES-256-GCM under a key that only the brokers'
+// own settings hold.
 //
-// The seal also covers the setting's name and every other setting of the connection. Otherwise a
-// user who may alter a mirror could have its password sent to another address, to a server with
-// another authority, or in the clear. This is a stored format: a sealed value is sealPrefix, then
-// nonce, ciphertext and tag in base64. The cipher's key is derived from karst.mirror.key with
+// The associated data includes the setting's name and the other settings of the connection.
+// Otherwise a user who may alter a mirror could have its password sent to another address, to a
+// server with another CA, or unencrypted. This is a stored format: a sealed value is sealPrefix,
+// then nonce, ciphertext and tag in base64. The cipher's key is derived from karst.mirror.key with
 // HKDF-SHA256.
 
 const (
 	sealPrefix = "sealed:1:"
-	// minKeyLength is the shortest key for sealing. It keeps out ordinary passwords, which could be
-	// guessed from a backup.
+	// minKeyLength is the minimum length of karst.mirror.key. It rules out ordinary passwords,
+	// which could be guessed offline from a backup.
 	minKeyLength = 32
 	makeKey      = "generate a key with `openssl rand -base64 32`, set it as karst.mirror.key on all brokers and restart them"
 )
 
-// Seal returns the stored settings with the changes applied and their secrets sealed. stored is nil
-// for a new mirror, and an empty value removes a setting. It refuses settings from which no client
-// can be built.
+// Seal returns the stored settings with the changes applied and their secrets encrypted. stored is
+// nil for a new mirror, and an empty value removes a setting. It rejects settings from which no
+// client can be built.
 func Seal(key string, stored, changes Settings) (Settings, error) {
 	next := Settings{}
 	maps.Copy(next, stored)
@@ -70,7 +71,7 @@ func Seal(key string, stored, changes Settings) (Settings, error) {
 	return next, nil
 }
 
-// Open returns stored settings with their secrets readable. Without secrets it needs no key.
+// Open returns stored settings with their secrets decrypted. Without secrets it needs no key.
 func Open(key string, stored Settings) (Settings, error) {
 	plain := maps.Clone(stored)
 	for _, name := range stored.secrets() {

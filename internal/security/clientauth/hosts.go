@@ -9,7 +9,7 @@ import (
 )
 
 // HostPatterns are hosts, each with or without a port. A * in the first label of a name stands for
-// any characters but a dot, so a pattern never reaches into another domain.
+// any characters but a dot, so a pattern never matches another domain.
 type HostPatterns []string
 
 // match reports whether a pattern covers an address, whose port is Kafka's default if it has none.

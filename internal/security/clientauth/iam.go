@@ -15,9 +15,9 @@ import (
 	"github.com/karstlog/karst/internal/security/awskeys"
 )
 
-// IAM is the mechanism of Amazon MSK. Its login is a signature for one broker's host name. Username
-// and Password are the id and the secret of an access key. Without them, the login uses the AWS
-// credentials of the process that makes it, such as a broker's role.
+// IAM is the SASL mechanism of Amazon MSK. The client authenticates with a signature for one
+// broker's host name. Username and Password are the id and the secret of an access key. Without
+// them, the client uses the AWS credentials of its own process, such as a broker's IAM role.
 const IAM = "AWS_MSK_IAM"
 
 // ErrNoRegion means that neither a broker's host name nor the environment gives an AWS region.
@@ -27,22 +27,24 @@ var ErrNoRegion = errors.New("set the AWS_REGION environment variable (for a mir
 // that the credentials are the cause.
 const keysTimeout = 4 * time.Second
 
-// UsesOwnAWSKeys reports whether the login takes the AWS credentials of the process that makes it.
+// UsesOwnAWSKeys reports whether the client authenticates with the AWS credentials of its own
+// process.
 func (s Settings) UsesOwnAWSKeys() bool { return s.usesIAM() && s[Username] == "" }
 
 func (s Settings) usesIAM() bool {
-	_, withSASL, _ := s.UsesTLSAndSASL() // a wrong protocol makes no login
+	_, withSASL, _ := s.UsesTLSAndSASL() // with an invalid protocol, there is no authentication
 	return withSASL && strings.ToUpper(s[Mechanism]) == IAM
 }
 
-// WarnTo is the option with which a client tells warn of an AWS profile that its login passes over.
+// WarnTo returns the option with which a client calls warn when it skips an AWS profile that has
+// failed.
 func WarnTo(warn func(string)) kgo.Opt {
 	return kgo.WithContext(awskeys.WithWarnings(context.Background(), warn))
 }
 
-// CheckAWSHostAllowed returns an error if a broker would log in with its own AWS credentials at an address
-// that its operator has not allowed. Any user who may create a mirror could otherwise read all that
-// the broker's role may read, and the server would learn the role's session token.
+// CheckAWSHostAllowed returns an error if a broker would authenticate with its own AWS credentials
+// at an address that its operator has not allowed. Any user who may create a mirror could otherwise
+// read all that the broker's role may read, and the server would learn the role's session token.
 func (s Settings) CheckAWSHostAllowed(allowed HostPatterns, addrs ...string) error {
 	for _, addr := range addrs {
 		if s.UsesOwnAWSKeys() && !allowed.match(addr) {
@@ -88,21 +90,22 @@ func (s Settings) AWSKeys() (AWSKeys, error) {
 // Name implements sasl.Mechanism.
 func (AWSKeys) Name() string { return IAM }
 
-// Authenticate implements sasl.Mechanism. It gets the credentials for each login, so that a client
-// outlives its first ones.
+// Authenticate implements sasl.Mechanism. It gets the credentials for each authentication, so that
+// a client keeps working after its first credentials expire.
 func (keys AWSKeys) Authenticate(ctx context.Context, addr string) (sasl.Session, []byte, error) {
 	auth, err := keys(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 	session, message, err := auth.AsManagedStreamingIAMMechanism().Authenticate(ctx, addr)
-	if err != nil { // only the region can be lacking
+	if err != nil { // the only possible cause is a missing region
 		return nil, nil, fmt.Errorf("%s: %w; %w", IAM, err, ErrNoRegion)
 	}
 	return session, message, nil
 }
 
-// awsHostGuard checks the address at each login, because a source can advertise any address at any time.
+// awsHostGuard checks the address at each authentication, because a source cluster can advertise
+// any address at any time.
 type awsHostGuard struct {
 	sasl.Mechanism
 	settings Settings

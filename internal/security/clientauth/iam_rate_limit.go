@@ -18,14 +18,16 @@ import (
 )
 
 const (
-	// rateLimitText is all that tells MSK's limit from wrong credentials: the error code is the same.
+	// rateLimitText is the only way to distinguish MSK's connection rate limit from wrong
+	// credentials, because the error code is the same.
 	rateLimitText = "Too many connects"
-	// rateLimitBackoff is the pause that AWS advises.
+	// rateLimitBackoff is the delay that AWS recommends before a retry.
 	rateLimitBackoff     = time.Second
 	maxAuthResponseBytes = 1 << 20
 )
 
-// RateLimitError says that a broker of MSK took no new connection for as long as a login may wait.
+// RateLimitError means that an MSK broker kept rate-limiting new connections until the
+// authentication would have timed out.
 type RateLimitError struct{}
 
 func (RateLimitError) Error() string {
@@ -35,14 +37,15 @@ func (RateLimitError) Error() string {
 // Temporary lets franz-go retry.
 func (RateLimitError) Temporary() bool { return true }
 
-// DialFunc opens a connection to a broker, as kgo.Dialer wants it.
+// DialFunc opens a connection to a broker. It is the function type that kgo.Dialer takes.
 type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// RetryOnRateLimit returns a DialFunc whose connections repeat an IAM login that MSK has refused for its
-// limit on new connections. Each refusal calls onLimit. For other logins it returns connect.
+// RetryOnRateLimit returns a DialFunc whose connections retry an IAM authentication that MSK has
+// rejected because of its rate limit for new connections. Each rejection calls onLimit. For other
+// mechanisms it returns connect.
 //
-// That happens below franz-go, because any request can open a connection, and franz-go and its
-// callers take a refused login as final.
+// The retry happens below franz-go, because any request can open a connection, and franz-go and its
+// callers treat a failed authentication as final.
 func (s Settings) RetryOnRateLimit(connect DialFunc, onLimit func()) DialFunc {
 	if !s.usesIAM() {
 		return connect
@@ -60,22 +63,22 @@ func (s Settings) RetryOnRateLimit(connect DialFunc, onLimit func()) DialFunc {
 	}
 }
 
-// iamConn keeps the requests of a login, and sends them again on a new connection. An IAM login has
-// no challenge, so it stays valid. The client must write each request in one call, and have no other
-// in flight during a login.
+// iamConn records the requests of an authentication, so that it can replay them on a new
+// connection. IAM authentication has no challenge, so the requests stay valid. The client must
+// write each request in one call, and have no other request in flight during authentication.
 type iamConn struct {
 	redial  func() (net.Conn, error)
 	onLimit func()
 	cancel  context.CancelFunc
 	closed  <-chan struct{}
-	unread  bytes.Reader // of the login's response; only Read uses it
+	unread  bytes.Reader // of the authentication response; only Read uses it
 
 	mu struct {
 		sync.Mutex
 		conn                net.Conn
 		readBy              time.Time
 		versions, handshake []byte   // the last requests of these kinds
-		authRequests        [][]byte // all requests of a login whose last response is still to be read
+		authRequests        [][]byte // all requests of an authentication whose last response is unread
 	}
 }
 
@@ -121,7 +124,8 @@ func (c *iamConn) Read(p []byte) (int, error) {
 	return conn.Read(p)
 }
 
-// retryAuth pauses, sends a login on a new connection, and returns its last response.
+// retryAuth backs off, replays the authentication on a new connection, and returns its last
+// response.
 func (c *iamConn) retryAuth(authRequests [][]byte) (resp []byte, _ error) {
 	_ = c.current().Close() // the broker closes it too
 	if !timeutil.Sleep(c.closed, rateLimitBackoff) {

@@ -17,7 +17,8 @@ func iamSettings() Settings {
 	return Settings{Bootstrap: "127.0.0.1:1", Protocol: "sasl_ssl", Mechanism: "aws_msk_iam"}
 }
 
-// signFor returns a broker's login for an address, or the error. It opens no connection there.
+// signFor returns the IAM authentication message that a broker would send to an address, or the
+// error. It opens no connection.
 func signFor(t *testing.T, s Settings, addr string, allowed ...string) string {
 	opts, err := s.BrokerOptions(allowed)
 	if err != nil {

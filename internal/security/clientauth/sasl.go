@@ -24,7 +24,7 @@ const (
 	mechanisms    = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or " + IAM
 )
 
-// SASL returns the mechanism of the login.
+// SASL returns the SASL mechanism that the settings describe.
 func (s Settings) SASL() (sasl.Mechanism, error) { return s.mechanism(nil) }
 
 // redirectPolicy is http.Client.CheckRedirect for a token endpoint. nil follows redirects.
@@ -75,8 +75,8 @@ func (s Settings) mechanism(redirects redirectPolicy) (sasl.Mechanism, error) {
 // TokenSource returns a current OAuth token. It is safe for concurrent use.
 type TokenSource func(context.Context) (string, error)
 
-// Bearer returns the OAUTHBEARER mechanism. It gets a token for each login, so that a client
-// outlives its first token.
+// Bearer returns the OAUTHBEARER mechanism. It gets a token for each authentication, so that a
+// client keeps working after its first token expires.
 func (s Settings) Bearer(tokens TokenSource) sasl.Mechanism {
 	extensions := s.withPrefixStripped(ExtensionPrefix)
 	return oauth.Oauth(func(ctx context.Context) (oauth.Auth, error) {
@@ -100,14 +100,15 @@ func (s Settings) tokens(redirects redirectPolicy) (TokenSource, error) {
 	return nil, errors.New("sasl.mechanism=OAUTHBEARER needs " + Token + " or " + TokenEndpoint)
 }
 
-// RejectedError is a token endpoint's refusal, without its body, which may repeat the secret.
+// RejectedError is an error response of a token endpoint. It omits the body, which may repeat the
+// secret.
 type RejectedError struct{ Status, Code string }
 
 func (e *RejectedError) Error() string {
 	return strings.TrimSpace("the token endpoint returned " + e.Status + " " + e.Code)
 }
 
-// issuedTokens uses the client credentials grant, and keeps a token until it is about to expire.
+// issuedTokens uses the client credentials grant, and caches a token until it is about to expire.
 func (s Settings) issuedTokens(redirects redirectPolicy) (TokenSource, error) {
 	if s[ClientID] == "" {
 		return nil, errors.New(TokenEndpoint + " needs " + ClientID + " and " + ClientSecret)

@@ -1,8 +1,8 @@
-// Package clientauth makes a Kafka client's TLS and SASL options from plain values, and seals the secrets
-// among them.
+// Package clientauth builds a Kafka client's TLS and SASL options from Settings, and encrypts the
+// secrets among them for storage (Seal and Open). Both kctl and the brokers' mirrors use it.
 //
-// A broker gets these values in a request, so none of them names a file or a variable: kctl reads
-// key stores, JAAS files and config providers, and passes on what they hold.
+// A broker receives these settings in a request, so none of them refers to a file or an environment
+// variable. kctl reads key stores, JAAS files and config providers, and passes on their content.
 package clientauth
 
 import (
@@ -37,7 +37,7 @@ const (
 	Password  = "sasl.password"
 	TokenAuth = "sasl.tokenauth" // true: the user and password are a delegation token
 
-	AWSProfile = "sasl.aws.profile" // in the shared AWS files; only kctl's own login can have one
+	AWSProfile = "sasl.aws.profile" // in the shared AWS files; only for kctl's own connections
 
 	Token         = OAuthPrefix + "token"
 	TokenEndpoint = OAuthPrefix + "token.endpoint.url"
@@ -45,14 +45,14 @@ const (
 	ClientSecret  = OAuthPrefix + "client.secret"
 	Scope         = OAuthPrefix + "scope"
 
-	TrustedCAs      = "ssl.truststore.certificates"    // PEM; without it, the system's authorities
+	TrustedCAs      = "ssl.truststore.certificates"    // PEM; without it, the system's CAs
 	Chain           = "ssl.keystore.certificate.chain" // PEM, the leaf first
 	Key             = "ssl.keystore.key"               // PEM, not encrypted
 	HostCheck       = "ssl.endpoint.identification.algorithm"
 	Verification    = "enable.ssl.certificate.verification"
 	ServerName      = "ssl.server.name"
 	NoHostCheck     = "none"              // a value of HostCheck
-	OAuthPrefix     = "sasl.oauthbearer." // also before a TLS setting, which then is the token endpoint's
+	OAuthPrefix     = "sasl.oauthbearer." // also prefixes the TLS settings for the token endpoint
 	ExtensionPrefix = OAuthPrefix + "extension."
 	ClaimPrefix     = OAuthPrefix + "unsecured.claim."
 )
@@ -65,7 +65,7 @@ func IsSetting(name string) bool {
 		strings.HasPrefix(name, "sasl.") || strings.HasPrefix(name, "ssl.")
 }
 
-// IsSecret reports whether a setting's value is sealed and never shown.
+// IsSecret reports whether a setting's value is stored encrypted and never displayed.
 func IsSecret(name string) bool {
 	return slices.Contains([]string{Password, Token, ClientSecret, Key, OAuthPrefix + Key}, name)
 }
@@ -83,7 +83,7 @@ func isKnown(name string) bool {
 // SecurityProtocol is the protocol in upper case, with its default.
 func (s Settings) SecurityProtocol() string { return strings.ToUpper(cmp.Or(s[Protocol], "PLAINTEXT")) }
 
-// UsesTLSAndSASL says whether the protocol has TLS and SASL.
+// UsesTLSAndSASL reports whether the security protocol uses TLS, and whether it uses SASL.
 func (s Settings) UsesTLSAndSASL() (withTLS, withSASL bool, err error) {
 	p := s.SecurityProtocol()
 	if !slices.Contains([]string{"PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"}, p) {
@@ -111,11 +111,11 @@ func (s Settings) Options() ([]kgo.Opt, error) {
 	return s.options(s.SASL, &net.Dialer{Timeout: dialTimeout})
 }
 
-// BrokerOptions is Options for a client inside a broker, which follows no redirect of a token
-// endpoint. A redirect could lead to a service that only the broker reaches, whose token the client
-// would then hand to the server in bootstrap.servers. It also leaves a machine that has vanished
-// within seconds, where the timeouts of its requests would add up to a minute. It uses the
-// broker's own AWS credentials only at awsHosts.
+// BrokerOptions is Options for a client inside a broker. Such a client follows no redirect of a
+// token endpoint. A redirect could lead to a service that only the broker can reach, whose token
+// the client would then pass to the server in bootstrap.servers. The client also detects a dead
+// peer within seconds, whereas the timeouts of its requests would add up to a minute. It uses the
+// broker's own AWS credentials only for awsHosts.
 func (s Settings) BrokerOptions(awsHosts HostPatterns) ([]kgo.Opt, error) {
 	if s[AWSProfile] != "" {
 		return nil, errors.New(AWSProfile + ": AWS profiles are stored in files, and brokers do not read files on " +
@@ -137,7 +137,7 @@ func (s Settings) options(mechanism func() (sasl.Mechanism, error), dialer *net.
 		return nil, err
 	}
 	seeds := Seeds(s[Bootstrap])
-	if len(seeds) == 0 { // franz-go would turn to localhost
+	if len(seeds) == 0 { // franz-go would default to localhost
 		return nil, errors.New("bootstrap.servers lists no brokers")
 	}
 	withTLS, withSASL, err := s.UsesTLSAndSASL()
@@ -166,8 +166,8 @@ func (s Settings) options(mechanism func() (sasl.Mechanism, error), dialer *net.
 	return opts, nil
 }
 
-// checkNames refuses unknown setting names instead of ignoring them, because an unknown name may
-// hold a secret that is not sealed.
+// checkNames rejects unknown setting names instead of ignoring them, because an unknown name may
+// hold a secret that would be stored unencrypted.
 func (s Settings) checkNames() error {
 	for _, name := range slices.Sorted(maps.Keys(s)) {
 		if IsSetting(name) && !isKnown(name) {

@@ -82,7 +82,8 @@ func TestEncryptingASecretRequiresAKey(t *testing.T) {
 	}
 }
 
-// A secret is never stored or shown in the clear, and opens only for its connection.
+// A secret is never stored or displayed unencrypted, and decrypts only with its own connection
+// settings.
 func TestSecretIsBoundToItsConnectionSettings(t *testing.T) {
 	stored := certstest.Must(Seal(testKey, nil, testSettings()))
 	for name, value := range map[string]string{

@@ -58,9 +58,10 @@ func VerifyChains(roots *x509.CertPool, presented []*x509.Certificate) ([][]*x50
 	return presented[0].Verify(o)
 }
 
-// ForBroker returns the settings for one connection to addr. They check the broker's name as
-// Kafka's clients do, which crypto/tls cannot: it never looks at the common name. The check needs
-// settings for each address, because a callback is not told the host if that is an IP address.
+// ForBroker returns the TLS configuration for one connection to addr. It verifies the broker's host
+// name as Kafka's clients do, which crypto/tls cannot, because it ignores the common name. Each
+// address needs its own configuration, because the verification callback does not receive the host
+// if that is an IP address.
 func ForBroker(c *tls.Config, addr string) *tls.Config {
 	if c.InsecureSkipVerify { // the user has turned the check off
 		return c
@@ -82,8 +83,8 @@ func verifyBroker(roots *x509.CertPool, presented []*x509.Certificate, host stri
 	if err != nil {
 		return err
 	}
-	// Go applies an authority's limits on names only to alternative names, so a common name would
-	// get round them.
+	// Go applies a CA's name constraints only to subject alternative names, so a common name would
+	// bypass them.
 	if slices.ContainsFunc(slices.Concat(chains...), func(c *x509.Certificate) bool {
 		return len(c.PermittedDNSDomains)+len(c.ExcludedDNSDomains) > 0
 	}) {

@@ -1,5 +1,6 @@
-// Package delegation decides on the creation, renewal and expiry of delegation tokens (KIP-48, KIP-373). It is pure: times
-// are Unix milliseconds that the caller passes.
+// Package delegation implements the rules for creating, renewing and expiring delegation tokens
+// (KIP-48, KIP-373). It does no I/O and reads no clock: the caller passes times as Unix
+// milliseconds.
 package delegation
 
 import (
@@ -23,7 +24,7 @@ const (
 // maxRemovals bounds the result of Expired.
 const maxRemovals = 50_000
 
-// The errors with which a token request is refused.
+// The errors with which a token request is rejected.
 var (
 	ErrNotFound      = errors.New("no delegation token has this HMAC")
 	ErrNotRenewer    = errors.New("only the owner and the renewers may change a delegation token")

@@ -1,5 +1,6 @@
-// Package firstusers reads and writes the file that creates users before anybody can log in. The file lies in the data
-// directory and holds salted hashes only. A starting broker creates the users that do not exist yet and removes it.
+// Package firstusers reads and writes the file that creates the first users, before any client can
+// authenticate. The file is in the data directory and holds only salted hashes. At startup, a
+// broker creates the users that do not exist yet and removes the file.
 package firstusers
 
 import (
@@ -121,7 +122,7 @@ func parse(text []byte) ([]User, error) {
 	return users, nil
 }
 
-// Remove deletes the file durably, so that a power failure cannot bring back a user who was deleted
+// Remove deletes the file durably, so that a power loss cannot bring back a user who was deleted
 // afterwards.
 func Remove(dir string) error {
 	if err := os.Remove(filepath.Join(dir, FileName)); err != nil {

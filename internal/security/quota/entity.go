@@ -1,4 +1,6 @@
-// Package quota validates client quotas and computes throttle times by Kafka's rules. It is pure: callers pass the time.
+// Package quota validates client quotas and computes throttle times by Kafka's rules. Rules finds
+// the quota that applies to a client, and Limiter tracks the client's usage. The package does no
+// I/O, and callers pass the current time.
 package quota
 
 import (
@@ -43,7 +45,7 @@ type Rule struct {
 	Value  float64
 }
 
-// Entity says to whom a quota applies: a user, a client id, both, or an address.
+// Entity is the subject of a quota: a user, a client id, both, or an IP address.
 type Entity struct{ User, ClientID, IP Name }
 
 // Name is one part of an entity. Its Name is empty unless Scope is Exact.
@@ -52,7 +54,7 @@ type Name struct {
 	Name  string
 }
 
-// Scope says how a part of an entity is given.
+// Scope specifies whether a part of an entity is absent, the default, or an exact name.
 type Scope int8
 
 // The scopes. Their values are stored in the metadata log.

@@ -32,7 +32,7 @@ type Limiter struct {
 
 // bucketSet holds the buckets of one kind.
 type bucketSet struct {
-	burst float64 // seconds of the rate that an idle account may use at once
+	burst float64 // the burst of an idle account, in seconds of its rate
 	seed  maphash.Seed
 
 	mu      sync.Mutex
@@ -58,7 +58,8 @@ func NewLimiter(c config.Quotas) *Limiter {
 	return l
 }
 
-// Charge records usage and returns how long the client must pause. An amount of 0 only asks, and a negative one refunds.
+// Charge records usage and returns the client's throttle time. An amount of 0 only queries the
+// throttle time, and a negative amount is a refund.
 func (l *Limiter) Charge(now time.Time, limit Limit, amount float64) time.Duration {
 	m := &l.meters[limit.Kind]
 	m.mu.Lock()
@@ -72,8 +73,9 @@ func (l *Limiter) Charge(now time.Time, limit Limit, amount float64) time.Durati
 	return m.delay(b)
 }
 
-// FetchAllowance returns either how many bytes a fetch may return or how long its connection must pause. A connection that has
-// paused is served next time whatever the balance, so that consumers with one quota cannot starve each other.
+// FetchAllowance returns either how many bytes a fetch may return, or the throttle time of its
+// connection. A connection that has been throttled is served next time regardless of the balance,
+// so that consumers that share a quota cannot starve each other.
 func (l *Limiter) FetchAllowance(now time.Time, limit Limit, connection uint64) (bytes int, delay time.Duration) {
 	m := &l.meters[limit.Kind]
 	m.mu.Lock()

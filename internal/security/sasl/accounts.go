@@ -1,8 +1,11 @@
-// Package sasl is the server's side of the SASL mechanisms PLAIN, SCRAM and OAUTHBEARER, and reads JAAS configurations.
-// Package protocol carries the messages and keeps the session.
+// Package sasl implements the server side of the SASL mechanisms PLAIN, SCRAM and OAUTHBEARER, and
+// parses JAAS configurations. Accounts verifies passwords and delegation tokens, and throttles
+// failed attempts. Bearer validates OAuth tokens with the keys of a KeySet. Package protocol
+// transports the messages and holds the session.
 //
-// A login carries the groups of its token, and one setting names that claim for all listeners.
-// Groups are not stored, so they cannot go stale, and no listener is a way around a group's Deny.
+// A session gets its user's groups from the OAuth token, and one setting names that claim for all
+// listeners. Groups are not stored, so they cannot become stale, and no listener can be used to
+// bypass a Deny ACL for a group.
 package sasl
 
 import (
@@ -24,8 +27,8 @@ const (
 	userPrefix = "User:"
 	maxCached  = 100_000
 
-	// A login polls this many times for an unknown token, which another broker may have just
-	// created.
+	// Authentication polls this many times for an unknown delegation token, which another broker
+	// may have just created.
 	tokenPolls        = 40
 	tokenPollInterval = 25 * time.Millisecond
 )
@@ -66,9 +69,9 @@ func NewAccounts(store Store, saltSeed string, now func() time.Time) *Accounts {
 	}
 }
 
-// CheckPassword verifies a password against static, the users of a JAAS line, or else against the
-// stored user. Failed attempts are throttled by the client's address, which ctx carries (see
-// preauth.NewContext).
+// CheckPassword verifies a password against static, which holds the users of a JAAS configuration,
+// or else against the stored user. Failed attempts are throttled by the client's address, which ctx
+// carries (see preauth.NewContext).
 func (a *Accounts) CheckPassword(ctx context.Context, static map[string]string, user, password string) bool {
 	return a.throttle.attempt(ctx, user, func() bool { return a.matches(ctx, static, user, password) })
 }
@@ -91,8 +94,8 @@ func (a *Accounts) matches(ctx context.Context, static map[string]string, user, 
 	return ok
 }
 
-// runThrottledStep runs the step of a login that checks the client's proof, and throttles failures
-// as CheckPassword does.
+// runThrottledStep runs the SCRAM step that checks the client's proof, and throttles failures as
+// CheckPassword does.
 func (a *Accounts) runThrottledStep(ctx context.Context, user string, check func() protocol.SASLStep) protocol.SASLStep {
 	step := failed(userPrefix+user, "Authentication failed", "the connection ended")
 	a.throttle.attempt(ctx, user, func() bool {
@@ -157,7 +160,7 @@ func (a *Accounts) awaitToken(ctx context.Context, id string) (Token, bool) {
 		if token, ok := a.store.Token(id); ok || ctx.Err() != nil {
 			return token, ok
 		}
-		preauth.FromContext(ctx).MarkWaiting() // this wait counts against the client: anybody can name an unknown token
+		preauth.FromContext(ctx).MarkWaiting() // makes the connection evictable: anybody can name an unknown token
 		timeutil.Sleep(ctx.Done(), tokenPollInterval)
 	}
 	return Token{}, false

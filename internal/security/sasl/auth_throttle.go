@@ -14,19 +14,19 @@ import (
 
 // Password guessing is throttled in three ways, and none of them delays another address.
 //
-// First, an address is told of its failed logins at a fixed rate. That blocks a client that waits
-// for the answer, while a correct password from the same address is answered at once. But a guesser
-// can take silence for a failure. So, second, the guesses at one user are also checked at that
-// rate, unless the user has logged in from that address before: there, clients with an outdated
-// password must not hold up those with the new one.
+// First, an address receives its authentication failures at a fixed rate. That blocks a client that
+// waits for the response, while a correct password from the same address succeeds immediately. But
+// an attacker can treat a delayed response as a failure. So, second, the attempts for one user are
+// also checked at that rate, unless the user has authenticated from that address before. In that
+// case, clients with an outdated password must not delay those with the new one.
 //
-// That leaves the guesser who disconnects early and tries many users. So, third, once an address
-// has often disconnected before the answer, the first logins of all its users share one rate limit.
-// Each user has one position in that queue, and loses it by disconnecting.
+// That leaves an attacker who disconnects early and tries many users. So, third, once an address
+// has often disconnected before the response, the first authentications of all its users share one
+// rate limit. Each user has one position in that queue, and loses it by disconnecting.
 
 const (
-	// A queue lets failureBurst failures pass without delay, and then one in each failureDelay. The
-	// shared queue applies to an address after as many early disconnects.
+	// A queue lets failureBurst failures pass without delay, and then one per failureDelay. The
+	// shared queue applies to an address after failureBurst early disconnects.
 	failureBurst = 50
 	failureDelay = 200 * time.Millisecond
 	// sharedFailureDelay is the cost of a failure in the queue that all users of an address share. It is
@@ -34,12 +34,12 @@ const (
 	sharedFailureDelay = 50 * time.Millisecond
 	// maxDisconnectPenalty is the longest time for which early disconnects count against an address.
 	maxDisconnectPenalty = 5 * time.Minute
-	// maxQueues is the number of login queues at which the empty queues are removed.
+	// maxQueues is the number of authentication queues at which the empty ones are removed.
 	maxQueues = 10_000
 )
 
-// authThrottle throttles password guessing. It holds the queues in which logins wait. The zero
-// value is ready to use.
+// authThrottle throttles password guessing. It holds the queues in which authentication attempts
+// wait. The zero value is ready to use.
 type authThrottle struct {
 	mu struct {
 		sync.Mutex
@@ -56,7 +56,7 @@ type queueKey struct {
 	shared   bool // the queue shared by all users of an address that disconnects early
 }
 
-// authQueue lets one login pass at a time.
+// authQueue lets one authentication attempt pass at a time.
 type authQueue struct {
 	turn         chan struct{}
 	delay        time.Duration // the delay that each failure causes
@@ -66,7 +66,7 @@ type authQueue struct {
 
 // attempt runs check, and returns its result. It returns false without a check if ctx ends first.
 func (g *authThrottle) attempt(ctx context.Context, user string, check func() bool) bool {
-	if preauth.FromContext(ctx) == nil { // the login did not come from a network connection
+	if preauth.FromContext(ctx) == nil { // the attempt did not come from a network connection
 		return check()
 	}
 	from := preauth.FromContext(ctx).Network()
@@ -95,7 +95,7 @@ func (g *authThrottle) noteEarlyDisconnect(from netip.Addr) {
 	g.mu.disconnectPenalty[from] = time.Now().Add(min(owed, maxDisconnectPenalty))
 }
 
-// checkInAddressQueue runs check. If the address often disconnects before the answer, the check
+// checkInAddressQueue runs check. If the address often disconnects before the response, the check
 // waits in the queue that all its users share.
 func (g *authThrottle) checkInAddressQueue(ctx context.Context, from netip.Addr, check func() bool) bool {
 	g.mu.Lock()
@@ -142,8 +142,9 @@ func (g *authThrottle) checkInUserQueue(ctx context.Context, key queueKey, check
 	return true
 }
 
-// queueForKeyDerivation waits for a key derivation. Each address has one position in the queue for
-// derivations, and its users take turns for that position. The salt tells users apart.
+// queueForKeyDerivation waits until the caller may run a key derivation. Each address has one
+// position in the queue for derivations, and its users take turns for that position. Users are
+// identified by their salt.
 func (g *authThrottle) queueForKeyDerivation(ctx context.Context, salt []byte) (leave func(), ok bool) {
 	from := preauth.FromContext(ctx).Network()
 	user, leaveUser := g.awaitTurn(ctx, queueKey{from: from, user: sha256.Sum256(salt), deriving: true})
@@ -158,11 +159,12 @@ func (g *authThrottle) queueForKeyDerivation(ctx context.Context, salt []byte) (
 	return func() { leaveAddress(); leaveUser() }, true
 }
 
-// awaitTurn waits for the turn in a login queue. It returns nil if ctx ends first.
+// awaitTurn waits until the caller is at the head of an authentication queue. It returns nil if ctx
+// ends first.
 func (g *authThrottle) awaitTurn(ctx context.Context, key queueKey) (l *authQueue, leave func()) {
 	l = g.joinQueue(key)
 	slot := preauth.FromContext(ctx)
-	slot.MarkWaiting() // otherwise waiting guessers could not be evicted
+	slot.MarkWaiting() // otherwise the waiting connections of an attacker could not be evicted
 	defer slot.MarkProcessing()
 	select {
 	case l.turn <- struct{}{}:

@@ -17,7 +17,7 @@ import (
 type Module struct {
 	Class   string
 	Options map[string]string
-	Lines   map[string]int // where each option's value stands, from 1
+	Lines   map[string]int // the line number of each option's value, from 1
 }
 
 var (
@@ -65,8 +65,8 @@ func JAASPath(location string) string {
 	return location
 }
 
-// jaasPlaceholder matches what Java replaces, with the name as its group, and
-// the ${{...}} that it passes over.
+// jaasPlaceholder matches the placeholders that Java replaces, with the name as its group, and the
+// ${{...}} that Java leaves unchanged.
 var jaasPlaceholder = lazyregexp.New(`(?s)\$\{\{.*?(?:\}\}|$)|\$\{([^}]*)\}`)
 
 // ExpandJAAS replaces each ${name} in a value of a JAAS file by a system property, as Java does.

@@ -34,7 +34,7 @@ var signatureAlgorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,
 }
 
-// KeySetOptions says where a JSON Web Key Set is: in File or at URL.
+// KeySetOptions specifies the location of a JSON Web Key Set (JWKS): File or URL.
 type KeySetOptions struct {
 	File, URL                    string
 	Roots                        *x509.CertPool // nil: the system's
@@ -45,9 +45,9 @@ type KeySetOptions struct {
 
 // KeySet holds an issuer's public keys. A failed fetch keeps the old keys.
 //
-// A token with an unknown key may be the first after a rotation, so its login waits for one fetch
-// (OpenID Connect Core 1.0, 10.1.1). Anybody can send such a token. Therefore only Run fetches, all
-// waiting logins share its fetch, and logins with a known key never wait.
+// A token with an unknown key may be the first after a key rotation, so its verification waits for
+// one fetch (OpenID Connect Core 1.0, 10.1.1). Anybody can send such a token. Therefore only Run
+// fetches, all waiting verifications share its fetch, and a token with a known key never waits.
 type KeySet struct {
 	o       KeySetOptions
 	log     *slog.Logger
@@ -112,7 +112,7 @@ func (k *KeySet) refresh(ctx context.Context) {
 	k.o.Failures.Report(taskhealth.Task{Kind: taskhealth.KeyReload, Name: "the OAUTHBEARER key set of " + k.o.Listener}, err)
 }
 
-// load fetches the keys, and wakes the logins that wait for that.
+// load fetches the keys, and wakes the verifications that are waiting for a fetch.
 func (k *KeySet) load(ctx context.Context) error {
 	old := k.current.Load()
 	next := &fetchedKeys{keys: old.keys, fetch: k.fetches.Add(1), replaced: make(chan struct{})}
@@ -149,8 +149,8 @@ func (k *KeySet) read(ctx context.Context) ([]jose.JSONWebKey, error) {
 	return keys, nil
 }
 
-// ExplainUntrusted adds the setting that helps to an error of a KeySet.Client that does not trust
-// the issuer's certificate. It returns other errors unchanged.
+// ExplainUntrusted adds a hint about the trust store setting to an error of a KeySet.Client that
+// does not trust the issuer's certificate. It returns other errors unchanged.
 func ExplainUntrusted(err error) error {
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		return fmt.Errorf("%w; add the issuer's CA certificate to karst.sasl.oauthbearer.truststore.location", err)
@@ -189,7 +189,7 @@ func (k *KeySet) Client() *http.Client {
 	}
 }
 
-// ErrUnknownKey means that the set lacks the key with which a token claims to be signed.
+// ErrUnknownKey means that the token's signing key is not in the key set.
 var ErrUnknownKey = errors.New("the token's signing key is not in the key set")
 
 // Verify returns the payload of a token that one of the keys has signed. If the key is unknown, it
@@ -211,7 +211,7 @@ func (k *KeySet) Verify(ctx context.Context, token string) ([]byte, error) {
 		if !errors.Is(err, ErrUnknownKey) || ctx.Err() != nil {
 			return nil, err
 		}
-		preauth.FromContext(ctx).MarkWaiting() // this wait counts against the client: anybody can name an unknown key
+		preauth.FromContext(ctx).MarkWaiting() // makes the connection evictable: anybody can name an unknown key
 		select {
 		case <-current.replaced:
 		case <-ctx.Done():

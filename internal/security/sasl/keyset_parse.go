@@ -13,10 +13,10 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// go-jose takes only keys that follow the RFCs to the letter. Issuers publish others, which Kafka
-// reads: with padding, in the standard base64 alphabet, or with a thumbprint or a certificate that
-// does not fit. So go-jose gets a copy of each key with only the members that verification uses,
-// written as it wants them. It still judges whether they make a key.
+// go-jose accepts only keys that follow the RFCs exactly. Issuers also publish other keys, which
+// Kafka accepts: with padding, in the standard base64 alphabet, or with a thumbprint or a
+// certificate that does not match. So go-jose gets a normalized copy of each key, with only the
+// members that verification uses. It still validates that they form a key.
 
 // skippedKey is a key that may be meant for signatures, but cannot verify any.
 type skippedKey struct{ id, reason string }

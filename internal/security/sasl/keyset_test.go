@@ -100,7 +100,8 @@ func TestUnknownSigningKeyWaitsForOneJWKSFetch(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		running.Go(func() { keys.Run(ctx) })
-		// logins returns how long a crowd with one token takes, and how many fetches it causes.
+		// authenticateMany returns how long several concurrent clients with one token take, and how
+		// many fetches they cause.
 		authenticateMany := func(by *certstest.Pair, id string, want error) (time.Duration, int64) {
 			start, before, token := time.Now(), keys.fetches.Load(), signedBy(jose.ES256, by.Key, id)
 			var clients sync.WaitGroup

@@ -30,9 +30,10 @@ type Bearer struct {
 	MaxLifetime  time.Duration // from iat to exp; 0: any
 	Now          func() time.Time
 
-	GroupsClaim       string // empty: logins have no groups
-	UnverifiedAddress bool   // the name may be an address that the token calls unverified
-	// CheckName returns an error if a principal is not the issuer's to give out. nil: all are.
+	GroupsClaim       string // empty: users have no groups
+	UnverifiedAddress bool   // the name may be an address that the token marks as unverified
+	// CheckName returns an error if the issuer's tokens may not use a principal. If it is nil, they
+	// may use any.
 	CheckName func(principal string) error
 }
 
@@ -110,7 +111,7 @@ func (b *Bearer) validate(ctx context.Context, token string) (claims, error) {
 		return nil, errors.New("the token's claims are not a JSON object")
 	case c.time("exp").IsZero():
 		return nil, errors.New("the token has no exp claim")
-	case !c.time("exp").After(now): // no skew: the session would end at once
+	case !c.time("exp").After(now): // no skew: the session would expire immediately
 		return nil, errors.New("the token has expired")
 	case c["nbf"] != nil && c.time("nbf").IsZero(), c.time("nbf").After(now.Add(b.ClockSkew)):
 		return nil, errors.New("the token is not valid yet")

@@ -21,14 +21,14 @@ func (b *Bearer) AccessToken(ctx context.Context, token string) (Identity, error
 	return b.identity(c)
 }
 
-// OIDCResult is what a login by OpenID Connect has brought.
+// OIDCResult is the result of an OpenID Connect authorization code flow, before its validation.
 type OIDCResult struct {
 	IDToken         string
 	ClientID, Nonce string                 // what the token must have been issued for
-	UserInfo        func() ([]byte, error) // asks the provider for the person's claims
+	UserInfo        func() ([]byte, error) // fetches the user's claims from the provider
 }
 
-// IDToken validates the result of a login by OpenID Connect (Core 1.0, 3.1.3.7).
+// IDToken validates the ID token of an OpenID Connect flow (Core 1.0, 3.1.3.7).
 func (b *Bearer) IDToken(ctx context.Context, s OIDCResult) (Identity, error) {
 	forClient, clientID, nonce := *b, s.ClientID, s.Nonce
 	forClient.Audiences = []string{clientID}
@@ -61,7 +61,7 @@ func (b *Bearer) userInfo(ctx context.Context, s OIDCResult, subject string) (pr
 	if err != nil {
 		return nil, err
 	}
-	if !json.Valid(text) { // the client may be registered for signed answers
+	if !json.Valid(text) { // the client may be registered for signed responses
 		if text, err = b.Verify(ctx, strings.TrimSpace(string(text))); err != nil {
 			return nil, err
 		}
@@ -74,8 +74,8 @@ func (b *Bearer) userInfo(ctx context.Context, s OIDCResult, subject string) (pr
 
 // An issuer signs other kinds of tokens with the same key as access tokens, and some of those name
 // the same audience (RFC 8725, 3.11). The type of an access token differs from issuer to issuer, so
-// these lists name the types that are refused: in the header, and in the claim typ, where Keycloak
-// puts the type.
+// these are deny lists of types: one for the header, and one for the claim typ, where Keycloak puts
+// the type.
 var (
 	otherHeaderTypes = []string{
 		"logout+jwt", "secevent+jwt", "dpop+jwt", "kb+jwt", "oauth-authz-req+jwt", "token-introspection+jwt",
@@ -86,7 +86,7 @@ var (
 
 const logoutEvent = "http://schemas.openid.net/event/backchannel-logout"
 
-// checkTokenType refuses an authentic token that was not made for a login.
+// checkTokenType rejects an authentic token that was not issued for authentication.
 func checkTokenType(token string, c claims) error {
 	var header claims
 	encoded, _, _ := strings.Cut(token, ".")

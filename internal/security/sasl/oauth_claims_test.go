@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// A token made for another purpose does not log in.
+// A token that was issued for another purpose does not authenticate.
 func TestOnlyAccessTokensAuthenticate(t *testing.T) {
 	const hour = time.Hour
 	for _, c := range []struct {

@@ -10,21 +10,23 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// maxGroupBytes bounds the principals of a login's groups, which travel with relayed requests.
+// maxGroupBytes limits the total size of a user's group principals, which are sent with forwarded
+// requests.
 const maxGroupBytes = 32 << 10
 
-// Identity describes the user for whom a valid token was issued. After a refusal it may have the
-// principal that the token claims.
+// Identity describes the user for whom a valid token was issued. If the token is rejected, it may
+// still have the principal that the token names.
 type Identity struct {
 	Principal       string
 	Groups          []string                 // as in protocol.Identity
 	Issued, Expires time.Time                // Issued is zero without a credible claim iat
-	Ended           protocol.RevocationCheck // reports when the name has gone to another user; nil: it cannot
+	Ended           protocol.RevocationCheck // reports when the name belongs to another user; nil: it never can
 }
 
-// identity says who logs in with an authentic token. Every kind of token comes through here, so that
-// no way to log in escapes a Deny of a group or takes another user's name. The first source is the
-// token; the others give only the claims that it lacks.
+// identity returns the user whom an authentic token authenticates. Every kind of token passes
+// through it, so that no authentication method can bypass a Deny ACL for a group or take another
+// user's name. The first source is the token; the others supply only the claims that the token does
+// not have.
 func (b *Bearer) identity(sources ...claims) (who Identity, err error) {
 	token, c := sources[0], claims{}
 	for _, source := range slices.Backward(sources) {
@@ -78,7 +80,8 @@ func (c claims) unverifiedAddress(name string) string {
 }
 
 // groups returns the sorted principals of the groups in the claim, which is a list of names or one
-// name. It refuses what it cannot read whole, because a group that is left out may have a Deny.
+// name. It rejects a claim that it cannot read completely, because an omitted group may have a Deny
+// ACL.
 func (b *Bearer) groups(c claims) ([]string, error) {
 	if b.GroupsClaim == "" {
 		return nil, nil

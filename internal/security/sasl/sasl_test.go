@@ -91,7 +91,7 @@ func runSCRAMExchange(t *testing.T, a *Accounts, m client.Mechanism) (string, pr
 	return salt, last
 }
 
-// An unknown user fails like a wrong password; a changed password ends the cached one.
+// An unknown user fails like a wrong password, and a password change invalidates the cached one.
 func TestSCRAMDoesNotRevealUsers(t *testing.T) {
 	a, s := newAccounts()
 	s.set("a,=2C", "pw", scram.SHA512)

@@ -16,11 +16,11 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// maxSCRAMBytes bounds a message, which stays in memory until the login ends.
+// maxSCRAMBytes bounds a message, which stays in memory until the exchange ends.
 const maxSCRAMBytes = 8 << 10
 
-// SCRAM starts a SCRAM login (RFC 5802) of a user or, with the extension tokenauth=true, of a delegation token.
-// An unknown user goes through the same steps as a wrong password.
+// SCRAM starts a SCRAM exchange (RFC 5802) for a user or, with the extension tokenauth=true, for a
+// delegation token. An unknown user goes through the same steps as a wrong password.
 func (a *Accounts) SCRAM(m scram.Mechanism) protocol.SASLExchange {
 	return (&scramExchange{accounts: a, mechanism: m, nonce: rand.Text()}).step
 }
@@ -53,12 +53,12 @@ func (s *scramExchange) fail(cause string) protocol.SASLStep {
 	return failed(s.principal, invalidCredentials(s.mechanism.String()), cause)
 }
 
-// The grammar of RFC 5802, section 7. A name may be UTF-8, which Kafka refuses.
+// The grammar of RFC 5802, section 7. A name may be UTF-8, which Kafka rejects.
 const (
 	saslName   = `(?:[^\x00=,]|=2C|=3D)+`
 	printable  = `[\x21-\x2b\x2d-\x7e]+`
 	base64Text = `(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?`
-	// The attribute m is a mandatory extension, which a server must refuse.
+	// The attribute m is a mandatory extension, which a server must reject.
 	extensions = `(?:,(?:[A-Za-ln-z]|[A-Za-z]{2,})=[^\x00,]+)*`
 )
 

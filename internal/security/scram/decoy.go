@@ -9,11 +9,12 @@ import (
 	"slices"
 )
 
-// A server shows the salt and the iteration count before the client has proved anything. So that
-// these do not tell whether a user exists, an unknown name imitates a real user: the iteration
-// count, and the length and alphabet of the salt, which differ between tools. Its salt derives from
-// that user's server key, which is secret and the same on all brokers and after a restart. The user
-// is chosen on a hash ring, so a change of one user changes only a share of the decoys.
+// A server sends the salt and the iteration count before the client has authenticated. So that
+// these do not reveal whether a user exists, an unknown name gets a decoy credential that imitates
+// a real user's iteration count, and the length and alphabet of its salt, which differ between
+// tools. The decoy's salt derives from that user's server key, which is secret and the same on all
+// brokers and after a restart. The user is chosen on a hash ring, so a change of one user changes
+// only a fraction of the decoys.
 
 // Decoys makes fake credentials for user names that do not exist. It is immutable.
 type Decoys struct{ ring []imitatedUser }

@@ -1,9 +1,10 @@
-// Package sso is the client's side of OpenID Connect's authorization code flow, with PKCE.
+// Package sso implements the client side of OpenID Connect's authorization code flow, with PKCE,
+// for the console's single sign-on.
 //
-// It finds the provider's endpoints, sends the browser there, and trades the code for tokens.
-// Package sasl verifies the ID token with the keys of OAUTHBEARER, so a person has the same
+// It discovers the provider's endpoints, sends the browser there, and exchanges the code for
+// tokens. Package sasl verifies the ID token with the keys of OAUTHBEARER, so a user has the same
 // principal in the console and on a listener. Nothing is fetched before the first login, so a
-// provider that is down cannot delay a broker's start.
+// provider that is down cannot delay a broker's startup.
 package sso
 
 import (
@@ -89,7 +90,7 @@ func (p *Provider) LoginURL(ctx context.Context, a Attempt) (string, error) {
 // Tokens is what the provider gives for a code. The access token serves only for UserInfo.
 type Tokens struct{ ID, Access string }
 
-// Exchange trades the code that the browser brought back for tokens. The caller verifies the ID
+// Exchange exchanges the authorization code from the browser for tokens. The caller verifies the ID
 // token.
 func (p *Provider) Exchange(ctx context.Context, a Attempt, code string) (Tokens, error) {
 	c, err := p.config(ctx, a)
@@ -115,8 +116,8 @@ func (p *Provider) Exchange(ctx context.Context, a Attempt, code string) (Tokens
 	return Tokens{ID: token, Access: issued.AccessToken}, nil
 }
 
-// UserInfo returns what the provider says about the person to whom Exchange has given the tokens.
-// The caller checks that it is about the subject of the ID token.
+// UserInfo returns the provider's claims about the user whose tokens Exchange has returned. The
+// caller checks that they are about the subject of the ID token.
 func (p *Provider) UserInfo(ctx context.Context, t Tokens) ([]byte, error) {
 	address := p.discovered.Load().UserInfo
 	if address == "" {
@@ -167,7 +168,7 @@ func (p *Provider) get(ctx context.Context, address string, header http.Header) 
 		if err != nil {
 			return err
 		}
-		defer func() { _ = resp.Body.Close() }() // only read
+		defer func() { _ = resp.Body.Close() }() // the body was only read
 		if resp.StatusCode != http.StatusOK {
 			return fmt.Errorf("the identity provider returned HTTP status %s", resp.Status)
 		}

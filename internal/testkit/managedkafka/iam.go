@@ -19,25 +19,26 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// The permanent access key that IAM knows.
+// The permanent access key that the fake IAM service accepts.
 const (
 	AccessKey = "AKIAPERMANENT"
 	SecretKey = "a/permanent+secret"
 )
 
-// IAM is the login of Amazon MSK, and the service from which a container gets its role's keys. That
-// service gives out a new key each time. Keys and sessions last two seconds, but an old key is not
-// refused, so that a slow machine fails no test: Renewed shows which keys are in use.
+// IAM is a fake of Amazon MSK's IAM authentication, and of the endpoint from which a container gets
+// the credentials of its role. The endpoint issues a new key for each request. Keys and sessions
+// last two seconds, but an expired key is still accepted, so that tests do not fail on a slow
+// machine. Use UsedNewKey to check that a client has rotated its key.
 type IAM struct {
 	env []string
 
 	mu struct {
 		sync.Mutex
 		keys   map[string]accessKey // by id
-		newest map[kmsg.Key]int     // the highest serial of a key under which a request was sent
+		newest map[kmsg.Key]int     // by API: the serial number of the newest key that was used
 
 		limit, rejected int         // see SetRateLimit
-		admitted        []time.Time // the logins of the last second
+		admitted        []time.Time // the authentications of the last second
 	}
 }
 
@@ -48,7 +49,8 @@ type accessKey struct {
 
 const lifetime = 2 * time.Second
 
-// StartIAM runs the service until the test ends. Service.IAM makes a proxy demand its login.
+// StartIAM runs the fake until the test ends. Set Service.IAM to make a proxy require IAM
+// authentication.
 func StartIAM(t testing.TB) *IAM {
 	iam := &IAM{}
 	iam.mu.limit = math.MaxInt
@@ -66,10 +68,11 @@ func StartIAM(t testing.TB) *IAM {
 	return iam
 }
 
-// Env returns the variables with which a process has the role, and nothing of the machine's own.
+// Env returns the environment variables that give a process the fake role. They also hide the
+// machine's own AWS credentials and proxy settings.
 func (iam *IAM) Env() []string { return slices.Clone(iam.env) }
 
-// SetEnv sets Env in this process.
+// SetEnv applies the variables of Env to this process for the duration of the test.
 func (iam *IAM) SetEnv(t testing.TB) *IAM {
 	for _, variable := range iam.env {
 		name, value, _ := strings.Cut(variable, "=")
@@ -78,21 +81,21 @@ func (iam *IAM) SetEnv(t testing.TB) *IAM {
 	return iam
 }
 
-// IssuedKeys returns how many keys the role has got.
+// IssuedKeys returns the number of keys that have been issued to the role.
 func (iam *IAM) IssuedKeys() int {
 	iam.mu.Lock()
 	defer iam.mu.Unlock()
 	return len(iam.mu.keys) - 1
 }
 
-// SetRateLimit sets how many new connections may log in within a second.
+// SetRateLimit sets how many new connections may authenticate per second.
 func (iam *IAM) SetRateLimit(n int) {
 	iam.mu.Lock()
 	defer iam.mu.Unlock()
 	iam.mu.limit = n
 }
 
-// Rejected returns how many logins were beyond the limit.
+// Rejected returns the number of authentication attempts that exceeded the rate limit.
 func (iam *IAM) Rejected() int {
 	iam.mu.Lock()
 	defer iam.mu.Unlock()
@@ -110,7 +113,8 @@ func (iam *IAM) admitLocked() bool {
 	return true
 }
 
-// UsedNewKey returns a condition: such a request has come under a key that was issued after this call.
+// UsedNewKey returns a condition that becomes true once a request of the given API has been sent
+// with a key that was issued after this call.
 func (iam *IAM) UsedNewKey(request kmsg.Key) func() bool {
 	before := iam.IssuedKeys()
 	return func() bool {
@@ -132,14 +136,14 @@ func (iam *IAM) issue(w http.ResponseWriter, _ *http.Request) {
 	})
 }
 
-// session is the login of one connection.
+// session is the authentication state of one connection.
 type session struct {
-	iam *IAM       // nil: no login is needed
-	key *accessKey // nil before the login
+	iam *IAM       // nil: no authentication is required
+	key *accessKey // nil until the client has authenticated
 }
 
-// intercept answers the requests of a login. Before the login it closes the connection, by a nil
-// answer, for any other request but ApiVersions.
+// intercept responds to SASL requests. Until the client has authenticated, it returns a nil
+// response, which closes the connection, for any other request except ApiVersions.
 func (s *session) intercept(request []byte) (response []byte, done bool) {
 	key := kmsg.Key(binary.BigEndian.Uint16(request))
 	if s.iam == nil || key == kmsg.ApiVersions {

@@ -1,6 +1,9 @@
-// Package managedkafka makes one broker answer as a hosted Kafka service does, so that a mirror can
-// be tested against it. It shows what the services document, or what their users have reported,
-// and is no proof of how a real one behaves.
+// Package managedkafka makes a broker respond like a managed Kafka service, so that mirrors can be
+// tested against it. A Proxy in front of the broker rewrites the responses as a Service specifies,
+// and can require IAM authentication.
+//
+// The imitations are based on the services' documentation and on reports from their users. They do
+// not guarantee that a real service behaves the same way.
 package managedkafka
 
 import (
@@ -17,8 +20,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Proxy stands in front of a lone broker without TLS. It expects an answer to each request, so it
-// cannot serve a producer with acks=0. Create topics and ACLs at the broker's own address.
+// Proxy forwards requests to a single broker without TLS. It expects a response to each request, so
+// it cannot serve a producer with acks=0. Use the broker's own address to create topics and ACLs.
 type Proxy struct {
 	Addr string
 
@@ -30,7 +33,7 @@ type Proxy struct {
 
 const host = "127.0.0.1"
 
-// Start imitates a service until the test ends.
+// Start runs a proxy that imitates the service until the test ends.
 func Start(t testing.TB, broker string, s Service) *Proxy {
 	t.Helper()
 	l, err := net.Listen("tcp", host+":0")
@@ -54,7 +57,7 @@ func Start(t testing.TB, broker string, s Service) *Proxy {
 	return p
 }
 
-// SetService changes the answers from the next request on.
+// SetService changes the service that the proxy imitates, starting with the next request.
 func (p *Proxy) SetService(s Service) { p.service.Store(&s) }
 
 // FetchedBytes returns how many bytes of records the clients have received.
@@ -81,7 +84,8 @@ func (p *Proxy) serve(ctx context.Context, client net.Conn) {
 	}
 }
 
-// respond returns nil to close the connection, as Kafka does after a request that it does not know.
+// respond forwards a request and returns the rewritten response. It returns nil to close the
+// connection, as Kafka does after an unknown request.
 func (p *Proxy) respond(ctx context.Context, broker net.Conn, request []byte) []byte {
 	s := p.service.Load()
 	key, version := int16(binary.BigEndian.Uint16(request)), int16(binary.BigEndian.Uint16(request[2:]))

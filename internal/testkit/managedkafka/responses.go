@@ -17,8 +17,8 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// A change that the service refuses must not reach the topic, so the broker gets another name of
-// the same length.
+// A config change that the service rejects must not reach the topic. The proxy therefore replaces
+// the topic's name in the request with another name of the same length.
 const schemas, divertedSchemas = "_schemas", "_refused"
 
 func (s *Service) divertSchemasAlter(key int16, request []byte) []byte {
@@ -122,7 +122,7 @@ func (s *Service) rewriteACLs(r *kmsg.DescribeACLsResponseResource) {
 	}
 }
 
-// rewriteFetch returns the bytes of records that are left in the response.
+// rewriteFetch rewrites the batches of a fetch response, and returns the size of those that remain.
 func (s *Service) rewriteFetch(ctx context.Context, r *kmsg.FetchResponse) int64 {
 	had, has := 0, 0
 	for _, t := range r.Topics {

@@ -2,17 +2,18 @@ package managedkafka
 
 import "github.com/twmb/franz-go/pkg/kmsg"
 
-// Service says how the answers differ from the broker's. The zero value is a plain Kafka: it only
-// hides Karst's own requests and settings.
+// Service specifies how the proxy's responses differ from the broker's. The zero value imitates
+// plain Apache Kafka: it only hides Karst's own APIs and settings.
 type Service struct {
-	// Edit, unless nil, sees each response last, and may change or delay it.
+	// Edit, if not nil, is called for each response after all other rewriting. It may modify or
+	// delay the response.
 	Edit func(kmsg.Response)
-	// IAM, unless nil, is the login that each new connection needs.
+	// IAM, if not nil, authenticates each new connection.
 	IAM *IAM
 
 	clusterID      string
-	versions       map[int16]int16 // the highest version by key; nil offers all of Kafka's requests
-	visibleConfigs string          // the settings that it shows; empty for all of Kafka's
+	versions       map[int16]int16 // the highest version by API key; nil: all of Kafka's APIs
+	visibleConfigs string          // the settings that are described; empty: all of Kafka's
 	defaults       string          // name=value, for the topics that do not set the name
 
 	noEpochs, noBrokerSettings, noEmptyGroups bool
@@ -21,15 +22,17 @@ type Service struct {
 	escapedACLs                               bool
 }
 
-// HiddenBatch marks a batch that Redpanda leaves out of its fetch responses, like the batch with which
-// each transaction begins there. Produce it alone and without compression.
+// HiddenBatch is content that marks a batch which Redpanda omits from its fetch responses, like the
+// fence batch that begins each of its transactions. Produce it in a batch of its own, without
+// compression.
 const HiddenBatch = "(fence)"
 
 const commonConfigs = "cleanup.policy retention.ms retention.bytes max.message.bytes delete.retention.ms " +
 	"message.timestamp.type compression.type min.compaction.lag.ms"
 
 var (
-	// EventHubs has no epochs, ACLs, quotas or changes of settings, and lists no empty group.
+	// EventHubs imitates Azure Event Hubs. It has no leader epochs, ACLs, quotas or config changes,
+	// and does not list empty groups.
 	EventHubs = Service{
 		clusterID: "acme.hubs.invalid", visibleConfigs: "cleanup.policy retention.ms",
 		noEpochs: true, noBrokerSettings: true, noEmptyGroups: true,
@@ -38,7 +41,8 @@ var (
 			17: 1, 18: 3, 22: 4, 32: 2, 36: 1,
 		},
 	}
-	// Redpanda has its own defaults, hides each HiddenBatch, and lets nobody alter _schemas.
+	// Redpanda has its own defaults, omits each HiddenBatch, and rejects config changes to
+	// _schemas.
 	Redpanda = Service{
 		clusterID: "redpanda.6f1c0a52-3d0e-4b7a-9a53-0c2f5e7d8b11", visibleConfigs: commonConfigs,
 		hiddenBatches: true, fixedSchemas: true,
@@ -50,7 +54,8 @@ var (
 			17: 1, 18: 3, 22: 3, 23: 4, 29: 2, 32: 4, 33: 2, 35: 2, 36: 2, 44: 1, 48: 1, 61: 0,
 		},
 	}
-	// MSKServerless has the requests and settings of MSK Serverless. Set IAM for its login.
+	// MSKServerless has the APIs and settings of Amazon MSK Serverless. Set IAM to require its
+	// authentication.
 	MSKServerless = Service{
 		visibleConfigs: commonConfigs + " max.compaction.lag.ms",
 		versions: map[int16]int16{
@@ -58,7 +63,8 @@ var (
 			17: 1, 18: 3, 22: 4, 23: 4, 32: 4, 36: 2, 44: 1,
 		},
 	}
-	// Confluent has settings of its own and numbers as principals, and shows no quotas or users.
+	// Confluent imitates Confluent Cloud. It has settings of its own and numeric principals, and
+	// does not list quotas or users.
 	Confluent = Service{
 		clusterID: "lkc-a1b2c3", noQuotasOrUsers: true, numberedUsers: true,
 		defaults: "confluent.value.schema.validation=false max.message.bytes=2097164 segment.bytes=104857600 " +
@@ -69,7 +75,8 @@ var (
 	Aiven = Service{escapedACLs: true}
 )
 
-// maxVersion returns the highest version of a request, and whether the service has the request.
+// maxVersion returns the highest supported version of an API, and whether the service supports the
+// API.
 func (s *Service) maxVersion(key int16) (int16, bool) {
 	switch {
 	case key == kmsg.ApiVersions.Int16():

@@ -10,12 +10,13 @@ import (
 	"time"
 )
 
-// This file follows AWS's descriptions of MSK's login and of Signature Version 4. It must share no
-// code with franz-go, whose signatures it judges.
+// This file follows AWS's documentation of MSK IAM authentication and of Signature Version 4. It
+// must share no code with franz-go, whose signatures it verifies.
 
 const region = "eu-west-1"
 
-// signerOf returns the key that has signed a login for the proxy's host and region, or nil.
+// signerOf returns the key that has signed an authentication payload for the proxy's host and
+// region, or nil.
 func signerOf(authBytes []byte, keys map[string]accessKey) *accessKey {
 	var got map[string]string
 	if json.Unmarshal(authBytes, &got) != nil || got["version"] != "2020_10_22" || got["host"] != host {

@@ -1,7 +1,7 @@
-// Package reuse tests decoders that keep memory from one input to the next.
+// Package reuse tests decoders that reuse memory from one input to the next.
 //
-// Such a decoder must set every field, also one that an input leaves out. Otherwise a message of an
-// earlier version, or of an earlier release, gets values from the message before it.
+// Such a decoder must set every field, including those that an input omits. Otherwise a message of
+// an earlier version, or from an earlier release, inherits values from the previous message.
 package reuse
 
 import (
@@ -17,8 +17,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Check demands that decoding an input after any others equals decoding it with a new decoder. Of a
-// decode that fails, only the error is compared.
+// Check verifies that decoding an input after any other inputs gives the same result as decoding it
+// with a new decoder. If decoding fails, only the errors are compared.
 func Check[In, Out any](
 	t *testing.T, draw func(*rapid.T) In, newDecoder func() func(In) (Out, error), options ...cmp.Option,
 ) {
@@ -53,14 +53,15 @@ func Check[In, Out any](
 	}
 }
 
-// EmptyPools empties every sync.Pool. A decoder that takes memory from one is new only after this.
+// EmptyPools empties every sync.Pool. A decoder that takes memory from a pool is in its initial
+// state only after this call.
 func EmptyPools() {
 	runtime.GC()
-	runtime.GC() // the first only sets the contents aside
+	runtime.GC() // the first collection only moves the contents to the victim cache
 }
 
-// MaybeCorrupt mostly returns b as it is, and otherwise truncated or with a flipped bit, so that some
-// decodes fail halfway.
+// MaybeCorrupt usually returns b unchanged, and otherwise truncated or with a flipped bit, so that
+// some decodes fail halfway.
 func MaybeCorrupt(t *rapid.T, b []byte) []byte {
 	if len(b) == 0 || rapid.IntRange(0, 3).Draw(t, "damage") < 3 {
 		return b

@@ -1,11 +1,12 @@
 // Package configprovider resolves references to Kafka's config providers (KIP-421) for files,
-// directories and environment variables, with their allow-lists (KIP-993).
+// directories and environment variables, and enforces their allow-lists (KIP-993).
 //
-// It serves only the settings that an operator gives to a process. A value that arrives in a
-// request must never get here: its sender could read the broker's files and variables.
+// Use it only for the settings that an operator gives to a process. A value that arrives in a
+// request must never be resolved, because its sender could then read the broker's files and
+// environment variables.
 //
-// Kafka leaves a reference that it cannot resolve in the value, where it then serves as a password.
-// Here that is an error.
+// Kafka leaves an unresolvable reference in the value, where it may then be used as a password.
+// This package returns an error instead.
 package configprovider
 
 import (
@@ -22,8 +23,8 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// Setting lists the names of the providers. The settings of each begin with Setting, a dot and its
-// name.
+// Setting is the name of the setting that lists the providers. Each provider's own settings begin
+// with Setting, a dot and the provider's name.
 const Setting = "config.providers"
 
 const kafkaPackage = "org.apache.kafka.common.config.provider."
@@ -42,7 +43,7 @@ type Resolver struct {
 type Result struct {
 	Value   string
 	Secrets []string // what the providers returned
-	Literal string   // the rest of the value, including references to names that are no providers
+	Literal string   // the rest of the value, including references to unlisted providers
 }
 
 // Resolve replaces the references in a value. It does not search what a provider returns for

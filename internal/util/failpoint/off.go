@@ -1,17 +1,18 @@
 //go:build !failpoint
 
-// Package failpoint pauses the transaction protocol between two steps, so that a test can kill processes exactly there. In an
-// ordinary build the compiler removes the calls.
+// Package failpoint pauses the transaction protocol between two steps, so that a test can kill
+// processes at exactly that point. In an ordinary build the compiler removes the calls.
 //
-// A build with tag "failpoint" checks the directory named by KARST_TEST_FAILPOINTS. A file STEP.ID holds that transactional id at
-// the step until it is removed. Each hit appends one byte to STEP.ID.held.
+// A build with the tag "failpoint" checks the directory named by KARST_TEST_FAILPOINTS. While a
+// file STEP.ID exists there, the transactional id ID is paused at that step. Each hit appends one
+// byte to STEP.ID.held.
 package failpoint
 
-// The steps at which a transaction can be held. Each partition's marker has its own step, named
+// The steps at which a transaction can be paused. Each partition's marker has its own step, named
 // before-marker.TOPIC-PARTITION.
 const (
 	BeforePrepare  = "before-prepare"  // EndTxn has arrived, nothing is decided
-	AfterPrepare   = "after-prepare"   // decided, not answered
+	AfterPrepare   = "after-prepare"   // decided; no response was sent
 	BeforeMarkers  = "before-markers"  // decided; no marker was sent
 	BeforeComplete = "before-complete" // all markers are written
 )

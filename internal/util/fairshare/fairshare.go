@@ -1,11 +1,14 @@
-// Package fairshare keeps one principal from using up what all principals share, such as a broker's
-// streams or the registry's space.
+// Package fairshare prevents one principal from exhausting a resource that all principals share,
+// such as a broker's streams or the schema registry's storage.
 //
-// Until the limit is reached, anybody may take more. Beyond it there is a reserve of a quarter of
-// the limit, which serves only principals that hold at most a sixteenth. So whatever one principal
-// takes, the others still get a share, and the sum stays bounded. Dividing the limit itself would
-// be simpler, but many clusters have one principal that does all the work, and those without logins
-// have no second one. Such a principal keeps the whole limit.
+// Until the limit is reached, any principal may acquire more. Beyond the limit there is a reserve
+// of a quarter of the limit, which is available only to principals that hold at most a sixteenth of
+// the limit. However much one principal acquires, the others therefore still get a share, and the
+// total stays bounded.
+//
+// Dividing the limit itself would be simpler. However, in many clusters one principal does all the
+// work, and a cluster without authentication has only one. Such a principal can still use the whole
+// limit.
 package fairshare
 
 import "sync"
@@ -13,13 +16,13 @@ import "sync"
 // PerPrincipal returns how much a principal may hold once the limit is reached.
 func PerPrincipal(limit int) int { return max(1, limit/16) }
 
-// Usage records how much each principal holds. The zero value is empty. It is not safe for
-// concurrent use.
+// Usage records how much of a resource each principal holds. The zero value is empty. It is not
+// safe for concurrent use.
 type Usage struct {
 	total int
 	held  map[string]int
-	// largest is the most that was added at once. The addition that passes the limit may pass it by
-	// nearly that much, which must not use up the reserve.
+	// largest is the largest amount that a single call has added. The addition that crosses the
+	// limit may overshoot it by nearly that much, and the overshoot must not consume the reserve.
 	largest int
 }
 
@@ -34,17 +37,17 @@ func (l *Usage) Add(principal string, n int) {
 	}
 }
 
-// Total returns what all principals hold.
+// Total returns the amount that all principals hold together.
 func (l *Usage) Total() int { return l.total }
 
-// Allows reports whether a principal may take n more.
+// Allows reports whether a principal may acquire n more.
 func (l *Usage) Allows(principal string, n, limit int) bool {
 	reserve := max(1, limit/4) + l.largest - 1
 	return n <= 0 || l.total < limit || l.total+n <= limit+reserve && l.held[principal]+n <= PerPrincipal(limit)
 }
 
-// Slots is a Usage for things that are held for a while, such as streams. It is safe for
-// concurrent use.
+// Slots limits a resource that is acquired and released one unit at a time, such as streams. It is
+// safe for concurrent use.
 type Slots struct {
 	Limit int
 
@@ -52,7 +55,8 @@ type Slots struct {
 	usage Usage
 }
 
-// TryAcquire takes a slot, if the principal may have one more. The caller must give it back by Release.
+// TryAcquire acquires a slot if the principal may have one more, and reports whether it did. The
+// caller must then call Release.
 func (s *Slots) TryAcquire(principal string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -63,7 +67,7 @@ func (s *Slots) TryAcquire(principal string) bool {
 	return allowed
 }
 
-// Release gives a slot back.
+// Release frees a slot of the principal.
 func (s *Slots) Release(principal string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -26,7 +26,7 @@ var (
 	errOmitted = errors.New("the OffsetFetch response does not include the group")
 )
 
-// maxRetries is how often a fetch is repeated. franz-go asks the brokers in turn.
+// maxRetries is how often a fetch is retried. franz-go sends each lookup to the next broker.
 const maxRetries = 5
 
 // Fetch returns the committed offsets of a group. Individual partitions can still have errors, such as

@@ -2,7 +2,7 @@ package humanize
 
 import "strconv"
 
-// Number writes a number with separators: 1,200.
+// Number formats a number with thousands separators: 1,200.
 func Number(n int64) string {
 	s := strconv.FormatInt(n, 10)
 	start := 0
@@ -15,7 +15,7 @@ func Number(n int64) string {
 	return s
 }
 
-// Count writes a number with a noun whose plural ends in s: 1 record, 1,200 records.
+// Count formats a number with a noun whose plural ends in s: 1 record, 1,200 records.
 func Count[N int | int64](n N, noun string) string {
 	if n == 1 {
 		return "1 " + noun

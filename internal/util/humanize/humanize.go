@@ -1,4 +1,5 @@
-// Package humanize writes sizes, durations and times for people, and reads sizes.
+// Package humanize formats numbers, sizes, durations, times and shell commands for people, and
+// parses sizes.
 package humanize
 
 import (
@@ -8,7 +9,7 @@ import (
 	"time"
 )
 
-// Duration writes a duration in one unit: 3m.
+// Duration formats a duration in a single unit: 3m.
 func Duration(d time.Duration) string {
 	switch {
 	case d >= 48*time.Hour:
@@ -23,12 +24,12 @@ func Duration(d time.Duration) string {
 	return fmt.Sprintf("%dms", d.Milliseconds())
 }
 
-// Timestamp writes milliseconds since 1970 as RFC 3339 in UTC.
+// Timestamp formats milliseconds since 1970 as RFC 3339 in UTC.
 func Timestamp(ms int64) string {
 	return time.UnixMilli(ms).UTC().Format("2006-01-02T15:04:05.000Z07:00")
 }
 
-// IDs writes broker ids or partition numbers: 1,2,3.
+// IDs formats a list of broker ids or partition numbers: 1,2,3.
 func IDs(ids []int32) string {
 	var parts []string
 	for _, id := range ids {

@@ -11,13 +11,14 @@ import (
 
 var plainWord = lazyregexp.New(`^[\w.,:/-]+$`)
 
-// ShellQuote writes a text so that a shell reads it as one word, with exactly these characters.
+// ShellQuote quotes s so that a shell reads it as one word with exactly these characters.
 func ShellQuote(s string) string {
 	if plainWord().MatchString(s) {
 		return s
 	}
-	// A terminal would act on unprintable characters, and a page spells them out. A backquote would
-	// end the command in the text around it, and what follows could pass for a command of its own.
+	// Use hex escapes for two kinds of characters. A terminal would interpret unprintable
+	// characters, and the console displays them in another form. A backquote would end the command
+	// in the surrounding message, so that the rest could be mistaken for a separate command.
 	if strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) || r == utf8.RuneError || r == '`' }) {
 		var b strings.Builder
 		for _, c := range []byte(s) {
@@ -28,9 +29,9 @@ func ShellQuote(s string) string {
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
-// Command formats a command, with or without backquotes, whose first argument is a name. What
-// follows the name is either flags or arguments. A name may begin with a hyphen, and must then stand
-// behind the flags and "--".
+// Command formats a command line, with or without enclosing backquotes, whose first argument is a
+// name. The name is followed either by flags or by further arguments. A name that begins with a
+// hyphen is placed after the flags and "--".
 func Command(format, name string, more ...any) string {
 	verb, rest, _ := strings.Cut(format, "%s")
 	rest = fmt.Sprintf(rest, more...)

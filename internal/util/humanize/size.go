@@ -13,8 +13,8 @@ var sizeUnits = map[string]int64{
 	"g": 1 << 30, "gb": 1 << 30, "gib": 1 << 30, "t": 1 << 40, "tb": 1 << 40, "tib": 1 << 40,
 }
 
-// ParseSize reads "512MiB", "1.5k" or "100" as bytes. It rounds a fraction of a byte down, and
-// exact is then false.
+// ParseSize parses "512MiB", "1.5k" or "100" as a number of bytes. It rounds a fraction of a byte
+// down, and exact is then false.
 func ParseSize(s string) (bytes int64, exact, ok bool) {
 	unit := strings.TrimLeft(s, "0123456789.")
 	number := s[:len(s)-len(unit)]
@@ -32,7 +32,7 @@ func ParseSize(s string) (bytes int64, exact, ok bool) {
 	return int64(f), f == math.Trunc(f) && f < 1<<53, true
 }
 
-// Size writes a number of bytes in binary units: 1.5 GiB.
+// Size formats a number of bytes in binary units: 1.5 GiB.
 func Size(n int64) string {
 	if n < 1024 {
 		return fmt.Sprintf("%d B", n)

@@ -1,4 +1,4 @@
-// Package javanum prints numbers as Java does, where clients depend on the very text.
+// Package javanum formats numbers as Java does, for clients that depend on the exact text.
 package javanum
 
 import (
@@ -32,8 +32,9 @@ func Double(f float64) string {
 	return mantissa + "E" + strconv.Itoa(n)
 }
 
-// BigDecimal returns the text of new BigDecimal(number).toString() for a valid JSON number. Zeros
-// at the end stay. A number whose exponent is too large for Java is returned as it is.
+// BigDecimal returns the text of new BigDecimal(number).toString() for a valid JSON number.
+// Trailing zeros are preserved. A number whose exponent is too large for Java is returned
+// unchanged.
 func BigDecimal(number string) string {
 	mantissa, power, _ := strings.Cut(strings.ToUpper(number), "E")
 	exponent, err := strconv.ParseInt(cmp.Or(power, "0"), 10, 32)

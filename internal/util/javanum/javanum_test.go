@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The texts were recorded from Java.
+// The expected strings were recorded from Java.
 func TestFormattingMatchesJava(t *testing.T) {
 	for _, c := range []struct{ number, decimal, double string }{
 		{"0", "0", "0.0"},

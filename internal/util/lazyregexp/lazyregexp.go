@@ -1,5 +1,5 @@
-// Package lazyregexp compiles regular expressions: our own at first use, and those of clients within
-// bounds.
+// Package lazyregexp compiles regular expressions. New compiles Karst's own expressions at first
+// use, and CompileBounded compiles those of clients with size limits.
 package lazyregexp
 
 import (
@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// maxTerms limits the compiled size of a client's expression. It allows a list of some thousand
-	// names.
+	// maxTerms limits the compiled size of a client's expression. It allows a list of a few
+	// thousand names.
 	maxTerms   = 100_000
 	maxClasses = 100
 )

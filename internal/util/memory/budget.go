@@ -1,15 +1,15 @@
-// Package memory divides the broker's memory limit among the buffers whose size or number a client
-// controls. docs/production.md describes the result for operators. A Claim is a reservation of
-// bytes in a pool.
+// Package memory divides the broker's memory limit among the buffers whose size or number clients
+// control. A Budget consists of pools, and a Reservation holds bytes in one Pool.
+// docs/production.md describes the result for operators.
 //
-// The budget is split into pools, one for each stage of a request and each kind of reservation,
-// because a single queue would put a heartbeat behind the slowest upload. A request reserves memory
-// in one order: Requests, then Validation or Reading, then Responses, for which nobody waits. A
-// reservation is thus never held while waiting for the same or an earlier stage, and no queue can
-// deadlock.
+// There is one pool for each stage of a request and each kind of reservation, because in a single
+// queue a heartbeat would wait behind the slowest upload. A request always reserves memory in the
+// same order: Requests, then Validation or Reading, and finally Responses, which never blocks. A
+// reservation is thus never held while waiting for the same or an earlier stage, so the queues
+// cannot deadlock.
 //
 // The pools and the cache of parsed schemas add up to at most three quarters of the limit, or five
-// sixths with an object store. A full schema registry adds a twenty-fourth. The rest is for
+// sixths with an object store. A full schema registry adds a twenty-fourth. The rest is left for
 // connections, partitions and the garbage collector.
 package memory
 
@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// minLimit is the smallest limit that pools are derived from. Below it they would hold less than
-	// a few ordinary requests.
+	// minLimit is the smallest limit from which the pool sizes are derived. Below it, the pools
+	// could not hold even a few ordinary requests.
 	minLimit = 128 << 20
 	// Without a memory limit, the pools are sized as for defaultLimit, or for limitPerCore times
 	// the cores if that is more.
@@ -37,62 +37,69 @@ const (
 
 // Options configures a Budget. The zero value gives the defaults.
 type Options struct {
-	Limit    int64 // of the process; 0: none
+	Limit    int64 // the memory limit of the process; 0: none
 	Requests int64 // queued.max.request.bytes; 0 or less: derived from the limit
-	Cache    int64 // karst.store.cache.bytes; 0: there is no store
+	Cache    int64 // karst.store.cache.bytes; 0: there is no object store
 }
 
 // Budget holds the memory pools of one broker.
 type Budget struct {
-	// Clients is for the clients' listeners. Brokers is the reserve for the cluster port, which
-	// carries replication, markers and metadata changes: clients cannot use it up.
+	// Clients holds the pools of the client listeners. Brokers holds those of the cluster port,
+	// which carries replication, transaction markers and metadata changes. They are separate so
+	// that clients cannot starve that traffic.
 	Clients, Brokers *ServerPools
 
 	// Validation is for decompressing, recompressing and converting produced records.
-	// SmallValidation serves small batches while it is busy.
+	// SmallValidation serves small batches while Validation is busy.
 	Validation, SmallValidation *Pool
-	// Reading is for stored batches that are read into memory: by share fetches, conversions for old
-	// consumers and searches by timestamp. It is apart from Validation because it waits for disks.
+	// Reading is for stored batches that are read into memory: by share fetches, down-conversion
+	// for old consumers and searches by timestamp. It is separate from Validation because its
+	// holders wait for disks.
 	Reading *Pool
-	// Console is for the records that pages of the console read. A batch above half of the pool is
-	// not shown.
+	// Console is for the records that console pages read. A batch that is larger than half of the
+	// pool is not displayed.
 	Console *Pool
 	HTTP    HTTPPools
 	Schemas SchemaBudget
 	// Mirror is for the records that mirrors have fetched and not yet written.
 	Mirror *Pool
-	// StoreCache is for what is read from the object store, and StoreUpload for what is written to
-	// it. Both are nil without a store. StoreCache gets at most a sixteenth of the memory limit.
+	// StoreCache is for data that is read from the object store, and StoreUpload for data that is
+	// written to it. Both are nil without an object store. StoreCache gets at most a sixteenth of
+	// the memory limit.
 	StoreCache, StoreUpload *Pool
 
-	// ProducerStateBytes is the room of the transactional ids, and also that of the producers. Beyond it, idle
-	// ones are dropped.
+	// ProducerStateBytes is the memory limit for transactional ids, and separately for producer
+	// state. Above it, idle ids and producers are evicted.
 	ProducerStateBytes int64
-	// ParkedFetchBytes bounds the partitions of waiting fetches, and FetchSessionBytes those of fetch sessions.
-	// Beyond them, a fetch is answered at once, or gets no session.
+	// ParkedFetchBytes limits the memory for the partitions of fetches that wait for data. Above
+	// it, a fetch gets its response immediately. FetchSessionBytes does the same for fetch
+	// sessions. Above it, a fetch gets no session.
 	ParkedFetchBytes, FetchSessionBytes int64
-	// RecordBytes bounds one decompressed record, where it is needed in one piece. It is 1/32 of
-	// the memory limit, but at least 16 MiB and at most 128 MiB.
+	// RecordBytes limits the size of a decompressed record that must be held in memory as a whole.
+	// It is 1/32 of the memory limit, but at least 16 MiB and at most 128 MiB.
 	RecordBytes int
 }
 
 // HTTPPools holds the memory pools of the HTTP API.
 type HTTPPools struct {
-	// Bodies is for requests, and the batches that they become. It comes before all other stages.
+	// Bodies is for request bodies and the batches that are built from them. It is reserved before
+	// all other stages.
 	Bodies *Pool
 	// Reading is for a fetch response while it is turned into JSON.
 	Reading *Pool
-	// Pages is charged with the JSON of fetched records until the client has read it. Pages get
-	// small once it is a quarter full. When it is full, reads wait and slow readers are cut off.
+	// Pages is charged with the JSON of fetched records until the client has read it. Once it is a
+	// quarter full, responses are made smaller. When it is full, reads wait and slow clients are
+	// disconnected.
 	Pages *Pool
 }
 
 // SchemaBudget is the schema registry's share of the budget.
 type SchemaBudget struct {
-	// Calls is for large calls while they are parsed, compared and answered. It is reserved after
-	// HTTP.Bodies.
+	// Calls is for large registry requests while they are parsed and compared, and while their
+	// response is sent. It is reserved after HTTPPools.Bodies.
 	Calls *Pool
-	// ParsedBytes bounds the cache of parsed schemas. Above StoredBytes, registrations are refused.
+	// ParsedBytes limits the cache of parsed schemas. StoredBytes limits the stored schemas; above
+	// it, new registrations are rejected.
 	ParsedBytes, StoredBytes int
 }
 
@@ -103,7 +110,8 @@ type ServerPools struct {
 	Calls *Pool
 	// Responses is charged with responses that the client has not read yet.
 	Responses *Pool
-	// Buffers is for what only makes a connection faster: write buffers and cached names.
+	// Buffers is for optional memory that only makes a connection faster: write buffers and cached
+	// names.
 	Buffers *Pool
 }
 
@@ -112,8 +120,8 @@ type Requests struct {
 	// Small has one small buffer for each connection, so that a small request never waits behind a
 	// large one.
 	Small *Pool
-	// Large is for large requests while they arrive, which takes as long as their clients need to
-	// send them.
+	// Large is for large requests that are still being received, which takes as long as their
+	// clients need to send them.
 	Large *Pool
 	// Arrived is for large requests that the kernel has received completely. No reservation in it
 	// waits for a client.
@@ -156,7 +164,7 @@ func New(o Options) *Budget {
 		clients, brokers = rest/4, rest/16
 	}
 	b.Clients, b.Brokers = newServerPools("", clients, rest), newServerPools("cluster_", brokers, rest/4)
-	if o.Requests <= 0 { // small requests keep their eighth, so that slow senders do not fill it sooner
+	if o.Requests <= 0 { // small requests keep an eighth of the limit, so that slow senders do not fill it sooner
 		more := (limit - rest) / 8
 		b.Clients.Requests.Small.size += more
 		b.Console.size -= more
@@ -204,14 +212,14 @@ func (r Requests) Used() int64 { return r.Small.Used() + r.Large.Used() + r.Arri
 // Waiting is the number of requests that wait for memory.
 func (r Requests) Waiting() int { return r.Small.Waiting() + r.Large.Waiting() + r.Arrived.Waiting() }
 
-// Usage describes a pool.
+// Usage is a snapshot of one pool's size and use.
 type Usage struct {
 	Name       string
 	Size, Used int64
 	Waiting    int
 }
 
-// Usage describes the pools.
+// Usage returns a snapshot of each pool.
 func (b *Budget) Usage() []Usage {
 	pools := []*Pool{b.Validation, b.SmallValidation, b.Reading, b.Console, b.Mirror}
 	pools = append(pools, b.HTTP.Bodies, b.HTTP.Reading, b.HTTP.Pages, b.Schemas.Calls)

@@ -10,9 +10,9 @@ import (
 // Pool is one part of the budget. A reservation that is larger than the whole pool is granted while
 // nothing else is reserved, so the largest legal request can always run alone.
 //
-// Waiting reservations are served by fair queueing: a reservation's rank is the bytes that each
-// waiter has been served on average so far, plus its own size. Small reservations therefore pass
-// large ones, and a large one still reaches the front.
+// Waiting reservations are granted by fair queueing. A reservation's rank is the average number of
+// bytes that each waiter has been granted so far, plus its own size. Small reservations therefore
+// overtake large ones, but a large one is never starved.
 type Pool struct {
 	name      string
 	size      int64
@@ -31,13 +31,14 @@ type Pool struct {
 // NewPool makes a pool of size bytes. The name labels its metrics.
 func NewPool(name string, size int64) *Pool { return &Pool{name: name, size: size} }
 
-// Reservation is a reservation of memory in a pool. The zero Reservation holds nothing.
+// Reservation is an amount of memory that is reserved in a pool. The zero Reservation holds
+// nothing.
 type Reservation struct {
 	pool  *Pool
 	bytes int64
 }
 
-// Release gives the memory back. A second call does nothing.
+// Release returns the memory to the pool. A second call does nothing.
 func (c *Reservation) Release() {
 	if c.pool != nil {
 		c.pool.add(-c.bytes)
@@ -45,7 +46,7 @@ func (c *Reservation) Release() {
 	}
 }
 
-// Shrink gives back all but n bytes.
+// Shrink returns all but n bytes to the pool.
 func (c *Reservation) Shrink(n int) {
 	if spare := c.bytes - int64(n); spare > 0 {
 		c.bytes -= spare
@@ -53,7 +54,7 @@ func (c *Reservation) Shrink(n int) {
 	}
 }
 
-// Size is the bytes that the pool has.
+// Size returns the capacity of the pool in bytes.
 func (p *Pool) Size() int64 { return p.size }
 
 // Used returns the bytes that are reserved.
@@ -68,7 +69,7 @@ func (p *Pool) UnderHalfFull() bool { return p.used.Load() < p.size/2 }
 // Full reports whether all of the pool, or more, is reserved.
 func (p *Pool) Full() bool { return p.used.Load() >= p.size }
 
-// Try reserves n bytes if they are free and nobody waits.
+// Try reserves n bytes if they are free and no other reservation is waiting.
 func (p *Pool) Try(n int) (Reservation, bool) {
 	c := p.reservation(n)
 	if p.waiting.Load() > 0 || !p.tryReserveBytes(c.bytes) {
@@ -90,8 +91,9 @@ func (p *Pool) Wait(ctx context.Context, n int) (Reservation, error) {
 	return p.WaitWeighted(ctx, n, n)
 }
 
-// WaitWeighted is like Wait, but the rank in the queue depends on work, the bytes to be processed,
-// instead of n. A decoder needs the same window for a small batch as for a large one.
+// WaitWeighted is like Wait, but the rank in the queue depends on work, the number of bytes to be
+// processed, instead of n. The two differ because a decompressor needs the same window for a small
+// batch as for a large one.
 func (p *Pool) WaitWeighted(ctx context.Context, n, work int) (Reservation, error) {
 	if c, ok := p.Try(n); ok {
 		return c, nil
@@ -129,8 +131,8 @@ func (p *Pool) add(n int64) {
 	}
 }
 
-// Ticket is a reservation that waits in a pool's queue. Its holder either takes the Reservation or calls
-// Cancel.
+// Ticket is a reservation that waits in a pool's queue. Its holder must either take the Reservation
+// or call Cancel.
 type Ticket struct {
 	reservation Reservation
 	work        int64
@@ -138,7 +140,7 @@ type Ticket struct {
 	granted     chan struct{}
 }
 
-// Queue is Wait for a caller that also waits for something else.
+// Queue is a non-blocking form of Wait, for a caller that also waits for other events.
 func (p *Pool) Queue(n int) *Ticket { return p.queue(n, n) }
 
 func (p *Pool) queue(n, work int) *Ticket {
@@ -169,10 +171,10 @@ func (p *Pool) grantLocked() {
 // Granted is closed once the memory is reserved.
 func (t *Ticket) Granted() <-chan struct{} { return t.granted }
 
-// Reservation is valid once Granted is closed.
+// Reservation returns the reserved memory. It is valid only after Granted is closed.
 func (t *Ticket) Reservation() Reservation { return t.reservation }
 
-// Cancel leaves the queue, or gives the memory back if it was granted meanwhile.
+// Cancel removes the ticket from the queue, or releases its memory if it has already been granted.
 func (t *Ticket) Cancel() {
 	p := t.reservation.pool
 	p.mu.Lock()
@@ -204,7 +206,7 @@ func (a *Account) Add(n int) {
 	}
 }
 
-// Charged is the bytes that the pool is charged with.
+// Charged returns the number of bytes that are charged to the pool.
 func (a *Account) Charged() int { return max(0, a.held-a.Free) }
 
 // Clear releases all that the account has charged to its pool.

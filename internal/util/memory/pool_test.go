@@ -48,7 +48,7 @@ func TestSmallReservationsOvertakeLargeWithoutStarvation(t *testing.T) {
 	held := p.Queue(10)
 	large := p.Queue(1000)
 	passed := 0
-	for ; !granted(large); passed++ { // the small claims overlap, so the pool is never empty by chance
+	for ; !granted(large); passed++ { // the small reservations overlap, so the pool is never empty by chance
 		if passed > 1000 {
 			t.Fatal("the large claim starves")
 		}
@@ -102,8 +102,9 @@ func TestAccountChargesOnlyBytesAboveFreeAllowance(t *testing.T) {
 	}
 }
 
-// All pools and the cache of parsed schemas take at most three quarters of the memory limit, five
-// sixths with a store; a full registry stays below the collector's limit.
+// All pools and the cache of parsed schemas take at most three quarters of the memory limit, or
+// five sixths with an object store. With a full schema registry, the total still stays below
+// GCSoftLimit.
 func TestPoolsLeaveHeadroomBelowMemoryLimit(t *testing.T) {
 	for _, limit := range []int64{128 << 20, 256 << 20, 512 << 20, 1 << 30, 2 << 30, 16 << 30} {
 		for cache, bound := range map[int64]int64{0: limit / 4 * 3, 1 << 40: limit / 6 * 5} {

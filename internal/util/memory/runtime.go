@@ -6,8 +6,8 @@ import (
 	"runtime/metrics"
 )
 
-// GCSoftLimit is the limit to give Go's runtime so that the process stays below limit. The
-// runtime's limit is soft: the heap grows while a collection runs.
+// GCSoftLimit returns the memory limit to set in Go's runtime so that the process stays below
+// limit. The runtime's limit is soft: the heap keeps growing while a garbage collection runs.
 func GCSoftLimit(limit int64) int64 { return limit - limit/8 }
 
 // RuntimeLimit is the limit that Go's runtime has now, or 0 if it has none.
@@ -18,7 +18,7 @@ func RuntimeLimit() int64 {
 	return 0
 }
 
-// LiveHeap is the bytes that the last collection found in use.
+// LiveHeap returns the number of bytes that the last garbage collection found in use.
 func LiveHeap() int64 { return int64(readRuntimeMetric("/gc/heap/live:bytes")) }
 
 // Allocate returns a buffer of many megabytes. A released buffer occupies memory until it is

@@ -1,4 +1,4 @@
-// Package neterr says in a few words why a connection failed.
+// Package neterr describes in a few words why a connection failed.
 package neterr
 
 import (
@@ -12,13 +12,14 @@ import (
 	"syscall"
 )
 
-// Reason returns the cause of err on one line. It leaves out what differs from one attempt to the
-// next, such as the local port, so that a caller can tell a new reason from a repeated one.
+// Reason returns the cause of err on one line. It omits details that change from one attempt to the
+// next, such as the local port, so that a caller can distinguish a new reason from a repeated one.
 func Reason(err error) string {
 	return cmp.Or(KnownReason(err), strings.Join(strings.Fields(err.Error()), " "))
 }
 
-// KnownReason is Reason for the common causes, and otherwise empty. It never quotes err, or an address.
+// KnownReason is like Reason for the common causes, and returns "" for all others. It never quotes
+// err or an address.
 func KnownReason(err error) string {
 	if dns, ok := errors.AsType[*net.DNSError](err); ok {
 		if dns.IsNotFound {

@@ -5,17 +5,17 @@ import (
 	"sync/atomic"
 )
 
-// Conn is a connection whose reads and writes update its Slot: the bytes received, and whether it
-// is waiting for its peer.
+// Conn is a connection whose reads and writes update its Slot: the bytes received, and whether the
+// connection is waiting for its peer.
 type Conn struct {
 	net.Conn
 	Slot *Slot
 
-	handling atomic.Bool // an HTTP handler runs, and a read only watches for the end
+	handling atomic.Bool // an HTTP handler is running, so a read only detects a close
 }
 
 func (c *Conn) Read(b []byte) (int, error) {
-	c.Slot.update(func() { // under the lock, or it could undo a concurrent call of handle
+	c.Slot.update(func() { // under the lock, or it could undo a concurrent markHandlerRunning
 		if !c.handling.Load() {
 			c.Slot.markWaitingLocked()
 		}
@@ -47,7 +47,7 @@ func (c *Conn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// CloseWrite lets an HTTP server deliver a refusal before it closes.
+// CloseWrite lets an HTTP server deliver an error response before it closes the connection.
 func (c *Conn) CloseWrite() error {
 	if tcp, ok := c.Conn.(*net.TCPConn); ok {
 		return tcp.CloseWrite()

@@ -9,27 +9,28 @@ import (
 	"time"
 )
 
-// HTTP authenticates each request separately. So an HTTP connection counts as unauthenticated all
-// its life, except while an authenticated request is served.
+// HTTP authenticates each request separately. An HTTP connection therefore always counts as
+// unauthenticated, except while an authenticated request is being served.
 
 const (
 	httpPort       = "http"
 	maxHeaderBytes = 48 << 10 // a bearer token of 32 KiB, and cookies
 	headerTimeout  = 10 * time.Second
-	// requestTimeout includes the body. net/http lifts it once that is read, so streams outlive it.
+	// requestTimeout includes reading the body. net/http clears the deadline once the body has been
+	// read, so streaming responses can last longer.
 	requestTimeout = 20 * time.Second
 	idleTimeout    = 2 * time.Minute
 )
 
-// The memory cost of HTTP is high for each byte: a header of four bytes becomes a map entry of a
-// hundred, and as much garbage while the map grows.
+// HTTP has a high memory cost per byte received: a header of four bytes becomes a map entry of a
+// hundred bytes, and as much garbage while the map grows.
 var (
 	costHTTP  = Cost{Base: 48 << 10, Free: 1 << 10, PerByte: 48}
 	costHTTPS = Cost{Base: 96 << 10, Free: 3 << 10, PerByte: 48}
 )
 
-// ConfigureHTTP sets the limits and hooks of an HTTP server, whose Handler must be set. It returns the
-// listener to serve. If secure is set, the caller must wrap that listener in TLSCost.
+// ConfigureHTTP sets the limits and hooks of an HTTP server, whose Handler must already be set. It
+// returns the listener to serve. If secure is set, the caller must wrap that listener in TLSCost.
 func (l *Limiter) ConfigureHTTP(server *http.Server, tcp net.Listener, secure bool) net.Listener {
 	server.MaxHeaderBytes = maxHeaderBytes
 	server.ReadHeaderTimeout, server.ReadTimeout, server.IdleTimeout = headerTimeout, requestTimeout, idleTimeout
@@ -76,9 +77,9 @@ func (l *Limiter) ConfigureHTTP(server *http.Server, tcp net.Listener, secure bo
 	return &listener{tcp, cancel, func(nc net.Conn) (*Slot, error) { return l.Acquire(ctx, httpPort, nc, cost) }}
 }
 
-// Admit marks the HTTP request of ctx as authenticated, or as one that needs no login and may take
-// long. Its connection is then not closed to make room, unless such requests alone would exceed the
-// Limiter's limits.
+// Admit marks the HTTP request of ctx as authenticated, or as a long-running request that needs no
+// authentication. Its connection is then protected from eviction, unless admitted requests alone
+// would exceed the Limiter's limits.
 func Admit(ctx context.Context) {
 	s := FromContext(ctx)
 	s.update(func() {
@@ -91,7 +92,8 @@ func Admit(ctx context.Context) {
 }
 
 // Exempt is called after Admit for a request, such as a stream, that the caller counts against a
-// limit of its own. Unless its header is large, the request then takes no room from other requests.
+// limit of its own. Unless its header is large, the request then no longer counts toward the
+// Limiter's limits.
 func Exempt(ctx context.Context) {
 	s := FromContext(ctx)
 	if s == nil {
@@ -116,14 +118,14 @@ func (s *Slot) releaseAdmittedLocked() {
 	s.admitted, all.slots, all.bytes = false, all.slots-1, all.bytes-s.bytes
 }
 
-// Charge charges the memory needed to answer the HTTP request of ctx, unless the request is
-// authenticated. It may wait for room.
+// Charge charges the memory that is needed to respond to the HTTP request of ctx, unless the
+// request is authenticated. It may wait for memory to become available.
 func Charge(ctx context.Context, bytes int) error {
 	return FromContext(ctx).ChargeReceived(bytes / costHTTP.PerByte)
 }
 
 // endRequest resets the charge of the last HTTP request. The connection's timeout restarts only if
-// that request had logged in.
+// that request was authenticated.
 func (s *Slot) endRequest(keepAlive bool) {
 	m := &s.limiter.mu
 	m.Lock()
@@ -162,7 +164,7 @@ func (f trackedBody) Read(b []byte) (int, error) {
 
 type connKey struct{}
 
-// unwrap finds the connection that the listener made, below TLSCost.
+// unwrap returns the Conn that the listener created, which may be wrapped in TLSCost.
 func unwrap(nc net.Conn) *Conn {
 	for {
 		if c, ok := nc.(*Conn); ok {

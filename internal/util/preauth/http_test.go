@@ -28,8 +28,8 @@ func (p pipes) Accept() (net.Conn, error) {
 	return nil, net.ErrClosed
 }
 
-// serveHTTP returns a function that sends text on a new connection. /tail logs in, and has a line
-// after an hour. /login takes two seconds to check a form.
+// serveHTTP returns a function that sends text on a new connection. /tail is admitted, and responds
+// with a line after an hour. /login takes two seconds to check a form.
 func serveHTTP(t *testing.T, l *Limiter) func(text string) *bufio.Reader {
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/login" && r.FormValue("user") != "" {

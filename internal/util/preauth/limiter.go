@@ -1,16 +1,17 @@
-// Package preauth limits the memory and the file descriptors of unauthenticated connections, on all
-// ports together. The Limiter is the set of connections that have not logged in yet, and a Slot is
-// the slot that one such connection holds.
+// Package preauth limits the memory and the file descriptors that unauthenticated connections use,
+// across all ports. The Limiter tracks the connections that have not authenticated yet, and each of
+// them holds a Slot.
 //
-// A seat is charged with the connection's descriptor and an estimate of its memory. While there is
-// room, nothing else happens. When there is none, a new connection is not refused, because a flood
-// of connections would then lock everybody out. It waits in the accept loop, and another connection
-// is evicted: the one that has waited longest for its peer, among the addresses that hold more than
-// their share of a port. A legitimate client answers within a round trip, so it also gets through a
-// flood from its own address.
+// A slot is charged with the connection's descriptor and an estimate of its memory. Below the
+// limits, nothing else happens. At a limit, a new connection is not rejected, because a flood of
+// connections would then lock out all clients. Instead it waits in the accept loop while another
+// connection is evicted. The victim is the connection that has waited longest for its peer, among
+// the addresses that hold more than their share of a port. A legitimate client responds within a
+// round trip, so it can authenticate even during a flood from its own address.
 //
-// Thousands of legitimate clients that connect at once look like a flood, but they log in. So the
-// time for which a peer may stay silent shrinks with each eviction, and grows with each login.
+// Thousands of legitimate clients that connect concurrently look like a flood, except that they
+// authenticate. The time for which a peer may stay silent therefore shrinks with each eviction, and
+// grows with each successful authentication.
 package preauth
 
 import (
@@ -30,56 +31,56 @@ const (
 	// DefaultBytes is the default memory limit for unauthenticated connections. It allows for
 	// garbage collection: at the limit, they take about twice as much RSS.
 	DefaultBytes = 20 << 20
-	// reservedSlots is how many connections each port may have even when the limit is reached, so that
-	// a flood on one port never delays another port.
+	// reservedSlots is how many connections each port may have even when the limit is reached, so
+	// that a flood on one port never delays another port.
 	reservedSlots = 8
-	// A connection whose charge stays below smallSlot may use the last eighth of the memory limit.
-	// Logins that have begun can thus finish.
+	// A connection whose charge stays below smallSlot may use the last eighth of the memory limit,
+	// so that an authentication that has begun can finish.
 	smallSlot = 256 << 10
 
 	// The silence limit is how long an unauthenticated peer may send nothing while other
-	// connections wait for room. Within each such period, the Limiter can replace all its connections
-	// with new ones from the kernel's accept queue, which holds some thousand. A client's first
-	// bytes need no round trip, and arrive while it is in that queue.
+	// connections are waiting for a slot. Within each such period, the Limiter can replace all its
+	// connections with new ones from the kernel's accept queue, which holds a few thousand. A
+	// client's first bytes need no round trip, and arrive while it is still in that queue.
 	maxSilenceLimit      = 500 * time.Millisecond
 	minSilenceLimit      = 15 * time.Millisecond
-	minRoundTrip         = 100 * time.Millisecond // the lowest limit for a peer that has been answered
+	minRoundTrip         = 100 * time.Millisecond // the lowest limit for a peer that has received a response
 	silenceLimitDecrease = 2 * time.Millisecond   // for each eviction; a large connection counts as several
-	silenceLimitIncrease = 8 * time.Millisecond   // for each login
-	shortageDuration     = 10 * time.Second       // after the last eviction; also the pause between warnings
+	silenceLimitIncrease = 8 * time.Millisecond   // for each successful authentication
+	shortageDuration     = 10 * time.Second       // after the last eviction; also the interval between warnings
 	// maxSlotAge is the age from which an unauthenticated connection may be evicted, whatever its
 	// state and its address's share.
 	maxSlotAge = 5 * time.Second
-	// retryInterval is how often a connection that waits for room tries again to evict another one.
+	// retryInterval is how often a connection that is waiting for a slot or for memory retries the
+	// eviction of another one.
 	retryInterval = 5 * time.Millisecond
 )
 
 // Options configures a Limiter. The zero value gives the defaults.
 type Options struct {
 	Bytes    int                   // 0: DefaultBytes
-	Slots    int                   // the most connections; 0: as many as Bytes allows
+	Slots    int                   // the maximum number of connections; 0: as many as Bytes allows
 	Logger   *slog.Logger          // nil: discarded
 	Registry prometheus.Registerer // nil: metrics are not registered
-	// OnEvict is told of each connection that is closed to make room. It may be nil.
+	// OnEvict, if not nil, is called for each connection that is evicted.
 	OnEvict func(port string, host netip.Addr)
 }
 
-// Limiter tracks and limits the connections of one broker that have not logged in. It runs no
-// goroutine.
+// Limiter tracks and limits the unauthenticated connections of one broker. It runs no goroutine.
 type Limiter struct {
 	size    usage
 	log     *slog.Logger
 	onEvict func(port string, host netip.Addr)
 	closed  *prometheus.CounterVec
-	freed   chan struct{} // capacity 1: signals that a seat was released
+	freed   chan struct{} // capacity 1: signals that a slot was released
 
 	mu struct {
 		sync.Mutex
 		slots    []*Slot
 		bytes    int
 		shares   map[origin]*originUsage
-		growing  map[string]chan struct{} // by port: a lock for the one connection that evicts others to grow
-		ports    map[string]int           // the number of seats, by port
+		growing  map[string]chan struct{} // by port: a lock held while evicting to get more memory
+		ports    map[string]int           // the number of slots, by port
 		admitted usage                    // authenticated HTTP requests, under a separate limit of the same size
 
 		silenceLimit       time.Duration
@@ -92,10 +93,10 @@ type usage struct{ slots, bytes int }
 // originUsage is the number of connections and the memory that one origin holds.
 type originUsage struct {
 	usage
-	growing chan struct{} // a lock, so that one connection of the origin queues to grow
+	growing chan struct{} // a lock, so that only one of its connections queues for memory
 }
 
-// origin is a port and a client address. Room is shared fairly among origins.
+// origin is a port and a client address. The Limiter's capacity is shared fairly among origins.
 type origin struct {
 	port    string
 	network netip.Addr
@@ -116,9 +117,8 @@ func New(o Options) *Limiter {
 	return l
 }
 
-// Acquire registers a connection that was accepted on a port as unauthenticated. It waits while the
-// limit is reached and no connection may be evicted yet. If ctx ends first, it closes the
-// connection.
+// Acquire returns a slot for a connection that was accepted on a port. It waits while the limit is
+// reached and no connection may be evicted yet. If ctx ends first, it closes the connection.
 func (l *Limiter) Acquire(ctx context.Context, port string, nc net.Conn, cost Cost) (*Slot, error) {
 	s := &Slot{limiter: l, origin: origin{port, peerNetwork(nc)}, cost: cost, evicted: make(chan struct{})}
 	s.close = func() { ResetConn(nc) }
@@ -138,8 +138,8 @@ func (l *Limiter) Acquire(ctx context.Context, port string, nc net.Conn, cost Co
 }
 
 // EvictFromPorts evicts an unauthenticated connection on one of the ports, to make room under a
-// connection limit that the caller enforces. It waits until one may be evicted, and returns at once
-// if the ports have none.
+// connection limit that the caller enforces. It waits until a connection may be evicted, and
+// returns immediately if the ports have no unauthenticated connections.
 func (l *Limiter) EvictFromPorts(ctx context.Context, ports []string) {
 	none := func() bool {
 		return !slices.ContainsFunc(ports, func(port string) bool { return l.mu.ports[port] > 0 })
@@ -152,8 +152,8 @@ func (l *Limiter) EvictFromPorts(ctx context.Context, ports []string) {
 	}
 }
 
-// EvictFromAddr is EvictFromPorts for a limit on connections from nc's address. It never waits, because
-// other connections would wait behind it.
+// EvictFromAddr is like EvictFromPorts, but for the connection limit of nc's address. It never
+// waits, because that would delay the connections behind nc.
 func (l *Limiter) EvictFromAddr(nc net.Conn, ports []string) {
 	from := peerNetwork(nc)
 	l.evict(func(o origin) bool { return o.network == from && slices.Contains(ports, o.port) }, nil)
@@ -264,8 +264,8 @@ func peerNetwork(nc net.Conn) netip.Addr {
 	return addr
 }
 
-// ResetConn closes a connection with a TCP reset, so that its client tries again at once. Some clients
-// take an orderly close before their first response for a configuration error.
+// ResetConn closes a connection with a TCP reset, so that its client retries immediately. Some
+// clients interpret an orderly close before their first response as a configuration error.
 func ResetConn(nc net.Conn) {
 	if tcp, ok := nc.(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0) // without it, the close is an orderly one

@@ -24,7 +24,7 @@ type peer struct {
 func (p *peer) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(p.ip)} }
 func (p *peer) Close() error         { p.closed.Store(true); return nil }
 
-// addSilentPeer enters a connection that then waits for its peer.
+// addSilentPeer acquires a slot for a connection that then waits for its peer.
 func addSilentPeer(t *testing.T, l *Limiter, port, ip string) *peer {
 	t.Helper()
 	p := &peer{ip: ip}
@@ -36,7 +36,7 @@ func addSilentPeer(t *testing.T, l *Limiter, port, ip string) *peer {
 	return p
 }
 
-// Under shortage, the oldest silent connection of a crowd goes.
+// At the limit, the oldest silent connection of the address with too many connections is evicted.
 func TestOldestConnectionsOfFloodingAddressAreEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
@@ -138,7 +138,7 @@ func TestReceivedBytesAreChargedUpToAQuarterOfTheLimit(t *testing.T) {
 	})
 }
 
-// Linux queues 4,096 connections, and a newcomer stands behind them all.
+// Linux's accept queue holds 4,096 connections, and a new client waits behind all of them.
 func TestFullAcceptQueueDrainsWithinASecond(t *testing.T) {
 	testkit.Slow(t)
 	for name, large := range map[string]int{"silent": 0, "after large requests": 8} {
@@ -173,7 +173,7 @@ func TestLargeAuthRequestDoesNotQueueBehindOtherOrigins(t *testing.T) {
 				synctest.Wait()
 			}
 			var holder *Slot
-			for range 4 { // they fill the lobby
+			for range 4 { // they use up the memory limit
 				reserve("cluster", "192.0.2.9", 1<<20, func(s *Slot, _ error) { holder = s })
 			}
 			for range 10 {
@@ -184,7 +184,7 @@ func TestLargeAuthRequestDoesNotQueueBehindOtherOrigins(t *testing.T) {
 					t.Errorf("%s: %v after %v", port, err, took)
 				}
 			})
-			holder.Release() // room for one of the crowd, and for the login
+			holder.Release() // frees memory for one flooding connection and the last client
 			reservations.Wait()
 		})
 	}

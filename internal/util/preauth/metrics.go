@@ -10,7 +10,7 @@ func (l *Limiter) register(r prometheus.Registerer) {
 	if r == nil {
 		return
 	}
-	l.closed.WithLabelValues(httpPort) // so that the metric shows before the first shortage
+	l.closed.WithLabelValues(httpPort) // so that the metric exists before the first eviction
 	r.MustRegister(l.closed,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "karst_lobby_connections", Help: "Open connections that are still unauthenticated.",

@@ -11,12 +11,12 @@ import (
 // ErrEvicted reports that an unauthenticated connection was closed to make room for others.
 var ErrEvicted = errors.New("the connection was closed before it authenticated, to make room for new connections")
 
-// maxResponses is how many responses may restart an unauthenticated connection's timeout. No login
-// takes more round trips.
+// maxResponses is how many responses may restart an unauthenticated connection's timeout. No
+// authentication needs more round trips.
 const maxResponses = 8
 
 // Cost estimates the memory of an unauthenticated connection. Every byte that the peer sends before
-// its login is charged, whether the connection keeps it or not.
+// it has authenticated is charged, whether or not the connection retains it.
 type Cost struct {
 	Base    int // the goroutine, the buffers, and the cost of the first Free bytes received
 	Free    int
@@ -29,8 +29,9 @@ var (
 	TLSCost       = Cost{Base: 64 << 10, Free: 4 << 10, PerByte: 4}
 )
 
-// Slot is the slot that one unauthenticated connection holds in the Limiter. At first the peer counts
-// as waiting for the broker (see MarkProcessing). The methods of a nil or released Slot do nothing.
+// Slot is the share of the Limiter's capacity that one unauthenticated connection holds. Initially
+// the peer counts as waiting for the broker (see MarkProcessing). The methods of a nil or released
+// Slot do nothing.
 type Slot struct {
 	limiter  *Limiter
 	origin   origin
@@ -38,9 +39,9 @@ type Slot struct {
 	evicted  chan struct{}
 	acquired atomic.Bool // the slot is held; changes under the Limiter's lock
 
-	// Guarded by the lobby's lock.
+	// Guarded by the Limiter's lock.
 	close      func()
-	index      int // in the lobby's seats
+	index      int // in the Limiter's list of slots
 	share      *originUsage
 	admitted   bool
 	exempt     bool
@@ -52,7 +53,7 @@ type Slot struct {
 	waited     time.Duration // earlier waits for the peer since the last response
 }
 
-// update runs change under the Limiter's lock, unless the seat has been released.
+// update runs change under the Limiter's lock, unless the slot has been released.
 func (s *Slot) update(change func()) {
 	if s == nil || !s.acquired.Load() {
 		return
@@ -67,7 +68,8 @@ func (s *Slot) update(change func()) {
 // SetCloseFunc sets the function that closes the connection when it is evicted.
 func (s *Slot) SetCloseFunc(f func()) { s.update(func() { s.close = f }) }
 
-// MarkWaiting records that the connection is waiting for its peer, or because of its peer.
+// MarkWaiting records that the connection is waiting for its peer, or because of its peer. That
+// time counts toward its eviction.
 func (s *Slot) MarkWaiting() { s.update(s.markWaitingLocked) }
 
 func (s *Slot) markWaitingLocked() {
@@ -76,8 +78,8 @@ func (s *Slot) markWaitingLocked() {
 	}
 }
 
-// MarkProcessing records that the peer is waiting for the broker. That time does not count toward its
-// eviction.
+// MarkProcessing records that the peer is waiting for the broker. That time does not count toward
+// the connection's eviction.
 func (s *Slot) MarkProcessing() {
 	s.update(func() {
 		if !s.since.IsZero() {
@@ -86,8 +88,8 @@ func (s *Slot) MarkProcessing() {
 	})
 }
 
-// MarkResponded is like Wait, but also restarts the timeout, because a whole message was answered. Bytes
-// that trickle in do not count as progress.
+// MarkResponded is like MarkWaiting, but also restarts the timeout, because the broker has
+// responded to a complete message. Bytes that trickle in do not count as progress.
 func (s *Slot) MarkResponded() {
 	s.update(func() {
 		if s.responses < maxResponses {
@@ -97,8 +99,8 @@ func (s *Slot) MarkResponded() {
 	s.MarkWaiting()
 }
 
-// allowedSilence returns how long the peer may be silent. A peer that has been answered gets
-// longer.
+// allowedSilence returns how long the peer may be silent. A peer that has received a response gets
+// more time, because its next message needs a round trip.
 func (s *Slot) allowedSilence(silenceLimit time.Duration) time.Duration {
 	if s.responses > 0 {
 		return max(minRoundTrip, 2*silenceLimit)
@@ -106,9 +108,9 @@ func (s *Slot) allowedSilence(silenceLimit time.Duration) time.Duration {
 	return silenceLimit
 }
 
-// ChargeReceived charges n bytes that the peer has sent or announced. It waits for room, and may be
-// evicted meanwhile. No connection is charged more than a quarter of the memory limit, so any login
-// fits.
+// ChargeReceived charges the slot for n bytes that the peer has sent or announced. It waits for
+// memory, and the connection may be evicted meanwhile. No connection is charged more than a quarter
+// of the memory limit, so an authentication of any size can proceed.
 func (s *Slot) ChargeReceived(n int) error {
 	if s == nil || !s.acquired.Load() {
 		return nil
@@ -142,8 +144,8 @@ func (s *Slot) ChargeReceived(n int) error {
 }
 
 // queueForMoreMemory evicts other connections until reserve succeeds. Each port has its own queue
-// for that, with one entry for each address, so that nobody waits behind a whole flood from another
-// address.
+// for this, with one entry for each address, so that no connection waits behind a whole flood from
+// another address.
 func (s *Slot) queueForMoreMemory(reserve func() bool) {
 	var turns []chan struct{}
 	s.update(func() { turns = append(turns, s.share.growing, s.limiter.mu.growing[s.origin.port]) })
@@ -158,7 +160,8 @@ func (s *Slot) queueForMoreMemory(reserve func() bool) {
 	s.limiter.makeRoom(s.evicted, reserve, s)
 }
 
-// MarkAuthenticated releases the seat after a successful login.
+// MarkAuthenticated releases the slot after a successful authentication, and raises the silence
+// limit.
 func (s *Slot) MarkAuthenticated() {
 	s.update(func() {
 		s.limiter.mu.silenceLimit = min(maxSilenceLimit, s.limiter.mu.silenceLimit+silenceLimitIncrease)
@@ -166,10 +169,11 @@ func (s *Slot) MarkAuthenticated() {
 	})
 }
 
-// Release releases the seat.
+// Release releases the slot.
 func (s *Slot) Release() { s.update(s.releaseLocked) }
 
-// Network is the peer's address, or its /64 with IPv6. It stays valid after the login.
+// Network returns the peer's address, or its /64 network for IPv6. It remains valid after
+// authentication.
 func (s *Slot) Network() netip.Addr {
 	if s == nil {
 		return netip.Addr{}
@@ -201,7 +205,7 @@ func (s *Slot) chargeLocked(bytes int) {
 	s.bytes = bytes
 }
 
-// releaseLocked releases the seat. It keeps s.bytes, which Admit needs for an authenticated HTTP
+// releaseLocked releases the slot. It keeps s.bytes, which Admit needs for an authenticated HTTP
 // request.
 func (s *Slot) releaseLocked() {
 	m := &s.limiter.mu
@@ -223,12 +227,13 @@ func (s *Slot) releaseLocked() {
 
 type slotKey struct{}
 
-// NewContext returns a context that carries the connection's Slot to the code that checks a password.
+// NewContext returns a context that carries the connection's Slot to the code that checks a
+// password.
 func NewContext(ctx context.Context, s *Slot) context.Context {
 	return context.WithValue(ctx, slotKey{}, s)
 }
 
-// FromContext returns the seat of a connection's context, or nil.
+// FromContext returns the Slot of a connection's context, or nil.
 func FromContext(ctx context.Context) *Slot {
 	s, _ := ctx.Value(slotKey{}).(*Slot)
 	return s

@@ -1,10 +1,10 @@
-// Package promutil adds the Prometheus collectors of a component to a registry, and removes them.
-// A nil registry means that the component's metrics are not exported.
+// Package promutil registers and unregisters the Prometheus collectors of a component. A nil
+// registry means that the component's metrics are not exported.
 package promutil
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// Register adds the collectors to r. It stops at the first collector that r refuses.
+// Register adds the collectors to r. It stops at the first collector that r rejects.
 func Register(r prometheus.Registerer, collectors ...prometheus.Collector) error {
 	if r == nil {
 		return nil

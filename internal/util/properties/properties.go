@@ -1,5 +1,5 @@
-// Package properties reads Java's properties format, in which Apache Kafka writes its settings, its clients' settings and
-// meta.properties.
+// Package properties parses Java's properties format, which Apache Kafka uses for broker settings,
+// client settings and meta.properties. It also masks entries that may be part of a secret.
 package properties
 
 import (
@@ -16,23 +16,25 @@ import (
 type Property struct {
 	Name, Value string
 	Raw         string // the value before its escapes are resolved
-	Line        int    // of its first character, from 1
+	Line        int    // the line of its first character, counted from 1
 	Masked      bool   // see Mask
 
 	assigned bool // '=' follows the name
 }
 
-// Parse reads a file: comments with # or !, names that
-// end at '=', ':' or a blank, lines continued by a backslash, escapes \t \n \r \f \uXXXX, any other escaped character
-// standing for itself. The text is UTF-8, where Java takes ISO 8859-1; both agree on ASCII. Entries come in the order of
-// the file; a name that is there twice is returned twice.
+// Parse parses a properties file. A comment begins with # or !, a name ends at '=', ':' or a blank,
+// and a backslash continues a line. The escapes are \t, \n, \r, \f and \uXXXX; any other escaped
+// character represents itself.
+//
+// The text is read as UTF-8, whereas Java uses ISO 8859-1; the two agree on ASCII. Entries are
+// returned in file order, and a name that occurs twice is returned twice.
 func Parse(text string) ([]Property, error) {
 	return ParseMixed(text, func(string) bool { return false })
 }
 
-// ParseMixed is Parse for a file that may be librdkafka's, whose format has no escapes. The value of
-// a name for which plain is true stays as it is written, if it has a backslash that Java would not
-// need. Then it does not continue on the next line either.
+// ParseMixed is like Parse, but for a file that may be in librdkafka's format, which has no
+// escapes. If plain returns true for a name, and its value contains a backslash that Java would not
+// need, the value is taken literally. Such a value also does not continue on the next line.
 func ParseMixed(text string, plain func(name string) bool) ([]Property, error) {
 	var out []Property
 	r := reader{rest: text, plain: plain}
@@ -59,8 +61,8 @@ func ParseMixed(text string, plain func(name string) bool) ([]Property, error) {
 // reader joins the lines of a file into logical ones.
 type reader struct {
 	rest    string
-	line    int // the last one taken
-	start   int // of the logical line
+	line    int // the number of the last line read
+	start   int // the first line of the logical line
 	logical string
 
 	plain    func(name string) bool
@@ -112,7 +114,7 @@ func (r *reader) readPhysicalLine() string {
 
 const blanks = " \t\f"
 
-// continuesOnNextLine says whether the line ends in an odd number of backslashes.
+// continuesOnNextLine reports whether the line ends in an odd number of backslashes.
 func continuesOnNextLine(s string) bool {
 	n := 0
 	for n < len(s) && s[len(s)-1-n] == '\\' {
@@ -191,7 +193,7 @@ func unicodeEscape(s string) (r rune, size int, err error) {
 			}
 		}
 	}
-	return hi, 6, nil // a half pair is written as U+FFFD
+	return hi, 6, nil // an unpaired surrogate is written as U+FFFD
 }
 
 func hex4(s string) (rune, bool) {

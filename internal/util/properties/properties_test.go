@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// The golden files were written by java.util.Properties itself, as sorted pairs.
+// The golden files were written by java.util.Properties, as sorted pairs.
 func TestParseReadsFilesWrittenByJava(t *testing.T) {
 	for _, name := range []string{"java", "crlf"} {
 		t.Run(name, func(t *testing.T) {
@@ -74,7 +74,7 @@ func TestParseRecordsLineNumbers(t *testing.T) {
 	}
 }
 
-// TestParseAgreesWithJava: the results are what java.util.Properties gives for the same bytes.
+// The expected results are those of java.util.Properties for the same bytes.
 func TestParseAgreesWithJava(t *testing.T) {
 	in := "# comment\n! another\n\na=1\n b : 2\nc 3\nd=one\\\n   two\ne\\=f=g\\:h\nempty=\nalone\nu=\\u00e9\\t|\ntrail=x\\\\\npath=c:\\\\dir\r\nlast=z"
 	want := []entry{
@@ -102,7 +102,7 @@ func TestParseAgreesWithJava(t *testing.T) {
 	}
 }
 
-// Whatever the file holds, reading it ends without a panic.
+// Parsing never panics, whatever the file contains.
 func FuzzParse(f *testing.F) {
 	for _, name := range []string{"java", "crlf"} {
 		b, err := os.ReadFile("testdata/" + name + ".properties")

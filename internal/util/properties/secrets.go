@@ -7,10 +7,10 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// The format accepts any text, so a typing mistake moves a secret into a place that messages print.
-// Without the backslash at the end of a line, the rest of a key or a JAAS line becomes a list of
-// names. Without the '=', a password becomes part of its name. With one backslash too many, it
-// becomes part of the value before it.
+// The format accepts any text, so a typo can move a secret into a field that error messages print.
+// If the backslash at the end of a line is missing, the rest of a key or a JAAS line is parsed as a
+// list of names. If the '=' is missing, a password becomes part of its name. With one backslash too
+// many, it becomes part of the previous value.
 
 var (
 	secretName     = lazyregexp.New(`(?i)pass|pwd|secre|key|jaas|token|cert|credential|login`)
@@ -23,12 +23,12 @@ var (
 		`(passwords?|secret|passphrase|(keystore|secret)\.key|jaas\.config)\s*=`)
 )
 
-// MaskedAdvice says why a property was masked, and what to check.
+// MaskedAdvice explains to the user why a property was masked, and what to check.
 const MaskedAdvice = "not a setting; the text is not shown because it may be part of a secret. Write each setting " +
 	"as NAME=VALUE, and to continue a value on the next line, end the line with \\"
 
-// Mask renames each property whose name is not known and may be part of a secret to "line N", and
-// drops its value. It merges such properties that follow each other.
+// Mask hides each property whose name is unknown and may be part of a secret: it renames the
+// property to "line N" and drops its value. Consecutive masked properties are merged into one.
 func Mask(lines []Property, known func(name string) bool) (out []Property) {
 	afterSecret := false
 	for _, p := range lines {

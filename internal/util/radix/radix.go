@@ -1,10 +1,10 @@
-// Package radix is an immutable map with ordered keys, on hashicorp's radix tree.
+// Package radix is an immutable map with ordered keys, built on hashicorp's radix tree.
 //
-// It exists for the compiler, which instantiates a generic type anew in every package that can
-// reach it through an import. The library's tree is large, and seven kinds of it in the metadata
-// image cost each of fifty packages more than a second. Here it is instantiated once, behind a
-// field of type any and functions that are not inlined. For the same reason Tree has functions instead
-// of methods: a function is instantiated only where it is called.
+// It exists to reduce compile time. The compiler instantiates a generic type again in every package
+// that can reach it through an import. The library's tree is large, and seven instantiations of it
+// in the metadata image would cost each of fifty packages more than a second. Here it is
+// instantiated once, behind a field of type any and functions that are not inlined. For the same
+// reason Tree has functions instead of methods: a function is instantiated only where it is called.
 package radix
 
 import (
@@ -25,7 +25,7 @@ func Get[V any](t Tree[V], key []byte) (V, bool) {
 	return v, ok
 }
 
-// With returns the tree with a key set. It keeps the key's bytes.
+// With returns a tree in which key is set to v. It retains key, which the caller must not modify.
 func With[V any](t Tree[V], key []byte, v V) Tree[V] { return Tree[V]{t.t.with(key, v)} }
 
 // WithAll sets n entries like With, but copies each node only once.
@@ -43,7 +43,7 @@ func Values[V any](t Tree[V]) iter.Seq[V] {
 	}
 }
 
-// Prefixes visits the values of the keys with which key begins, the shortest first.
+// Prefixes visits the values of all keys that are a prefix of key, shortest first.
 func Prefixes[V any](t Tree[V], key []byte, visit func(V)) {
 	t.t.walkPath(key, func(_ []byte, v any) bool { visit(v.(V)); return false })
 }

@@ -1,10 +1,10 @@
-// Package ratelimit is a rate limiter. It limits the rates of replication, replays, compaction, moves
-// between disks, scrubbing and kctl's producers.
+// Package ratelimit is a rate limiter. It throttles replication, catch-up reads, compaction, moves
+// between log directories, scrubbing and kctl's producers.
 //
-// A Pacer is a token bucket that may go into debt, because most callers learn a size only after
-// they have transferred it. golang.org/x/time/rate does not fit: it refuses amounts above its
-// burst, a rate of 0 is an error there instead of a pause, and a reservation keeps its delay when
-// the rate changes.
+// A Limiter is a token bucket that may go into debt, because most callers learn a size only after
+// they have transferred the data. golang.org/x/time/rate is unsuitable for three reasons: it
+// rejects amounts above its burst, it treats a rate of 0 as an error instead of blocking, and its
+// reservations keep their delay when the rate changes.
 package ratelimit
 
 import (
@@ -18,22 +18,22 @@ import (
 )
 
 const (
-	// Unlimited is the rate from which a Limiter applies no limit. Kafka's settings use the largest
-	// int64 for that.
+	// Unlimited is the rate at or above which a Limiter applies no limit. Kafka's settings use the
+	// largest int64 to mean "unlimited".
 	Unlimited = 1 << 50
-	// UnlimitedBurst is the value of Burst that keeps the average rate since the start, however long the
-	// work has stalled.
+	// UnlimitedBurst is the value of Burst that maintains the average rate since the first use,
+	// however long the work has stalled.
 	UnlimitedBurst = time.Duration(math.MaxInt64)
-	// MaxDelay is the longest pause that a Limiter asks for at once, so that a new rate takes
-	// effect soon.
+	// MaxDelay is the longest single delay that a Limiter returns, so that a new rate takes effect
+	// soon.
 	MaxDelay = time.Second
 )
 
-// Limiter is a rate limiter for the combined work of its callers. The zero value has no limit and
-// saves up no idle time. Set the fields before the first use.
+// Limiter limits the combined rate of its callers. The zero value has no limit and allows no burst.
+// Set the fields before the first use.
 type Limiter struct {
-	Burst time.Duration    // how much idle time is saved up for later
-	Slack time.Duration    // Wait lets shorter pauses accumulate instead of sleeping
+	Burst time.Duration    // how much idle time accumulates as credit
+	Slack time.Duration    // Wait lets shorter delays accumulate instead of sleeping
 	Clock func() time.Time // the clock that Wait uses; nil: time.Now
 
 	rate atomic.Pointer[float64] // units per second; nil: no limit
@@ -44,7 +44,7 @@ type Limiter struct {
 	}
 }
 
-// SetRate changes the rate, also for callers that are waiting. A rate of 0 stops them.
+// SetRate changes the rate, also for callers that are already waiting. A rate of 0 blocks them.
 func (p *Limiter) SetRate(perSecond float64) {
 	if perSecond >= Unlimited {
 		p.rate.Store(nil)
@@ -53,11 +53,11 @@ func (p *Limiter) SetRate(perSecond float64) {
 	}
 }
 
-// IsLimited reports whether there is a limit.
+// IsLimited reports whether a rate limit is set.
 func (p *Limiter) IsLimited() bool { return p.rate.Load() != nil }
 
-// Take counts n units without waiting. It returns how long the caller should pause to keep to the
-// rate, or 0.
+// Take counts n units without waiting. It returns how long the caller should sleep to stay within
+// the rate, or 0.
 func (p *Limiter) Take(n int64, now time.Time) time.Duration {
 	rate := p.rate.Load()
 	if rate == nil {
@@ -70,12 +70,12 @@ func (p *Limiter) Take(n int64, now time.Time) time.Duration {
 	return delayFor(p.mu.taken-p.mu.earned, *rate)
 }
 
-// Position is a position in a Limiter's queue. The turn comes when the rate has covered all units before
-// it.
+// Position is a position in a Limiter's queue. It is reached when the rate has covered all the
+// units before it.
 type Position float64
 
-// Enqueue counts n units and returns the position after them. It replaces Wait for a caller that
-// cannot sleep; see DelayUntil.
+// Enqueue counts n units and returns the position after them. Together with DelayUntil, it replaces
+// Wait for a caller that cannot sleep.
 func (p *Limiter) Enqueue(n int64, now time.Time) Position {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -86,7 +86,8 @@ func (p *Limiter) Enqueue(n int64, now time.Time) Position {
 	return Position(p.mu.taken)
 }
 
-// DelayUntil returns 0 if the turn has come, and otherwise the pause before the next call.
+// DelayUntil returns 0 if the position has been reached, and otherwise how long to wait before
+// calling it again.
 func (p *Limiter) DelayUntil(pos Position, now time.Time) time.Duration {
 	rate := p.rate.Load()
 	if rate == nil {
@@ -99,8 +100,8 @@ func (p *Limiter) DelayUntil(pos Position, now time.Time) time.Duration {
 }
 
 // Wait counts n units and returns when the rate has covered all units that were counted before
-// them, or when ctx ends. Callers therefore go in the order of their calls, and the first does not
-// wait.
+// them, or when ctx ends. Callers therefore proceed in the order of their calls, and the first does
+// not wait.
 func (p *Limiter) Wait(ctx context.Context, n int64) error {
 	if ctx.Err() != nil || !p.IsLimited() {
 		return ctx.Err()
@@ -132,7 +133,7 @@ func (p *Limiter) refillLocked(rate float64, now time.Time) {
 }
 
 func delayFor(debt, rate float64) time.Duration {
-	if debt >= rate*MaxDelay.Seconds() { // always so at a rate of 0
+	if debt >= rate*MaxDelay.Seconds() { // always true at a rate of 0
 		return MaxDelay
 	}
 	return time.Duration(max(debt, 0) / rate * float64(time.Second))

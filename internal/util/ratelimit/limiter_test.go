@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// timeToPass returns how long it takes to pass the amounts, to the millisecond.
+// timeToPass returns how long the limiter takes to admit the amounts, to the millisecond.
 func timeToPass(t *testing.T, p *Limiter, amounts ...int64) time.Duration {
 	began := time.Now()
 	for _, n := range amounts {

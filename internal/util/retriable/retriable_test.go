@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Consumers outlive errors that franz-go only reports.
+// A consumer must keep running after the errors that are only informational.
 func TestPollErrorClassification(t *testing.T) {
 	session := func(err error) error { return fmt.Errorf("t-0: %w", &kgo.ErrGroupSession{Err: err}) }
 	for err, want := range map[error]bool{

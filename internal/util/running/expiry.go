@@ -1,4 +1,5 @@
-// Package running foretells expiries that count only the time in which a cluster runs.
+// Package running predicts expiry times that count only the time in which the cluster is running,
+// and exclude its downtime.
 package running
 
 import (
@@ -6,9 +7,10 @@ import (
 	"time"
 )
 
-// TimeUntilExpiry returns for how long the cluster must still run until a stamp is older than term. cutoff gives
-// the time since which it has run for a duration. The stamp's distance from cutoff(term) would be too
-// long by each pause between the two.
+// TimeUntilExpiry returns how much longer the cluster must run until stamp is older than term.
+// cutoff(d) returns the time since which the cluster has been running for a total of d. The plain
+// distance from cutoff(term) to stamp would be too long, because it includes any downtime between
+// the two.
 func TimeUntilExpiry(stamp time.Time, term time.Duration, cutoff func(time.Duration) time.Time) time.Duration {
 	distance := stamp.Sub(cutoff(term))
 	switch ahead := stamp.Sub(cutoff(0)); {
@@ -16,7 +18,7 @@ func TimeUntilExpiry(stamp time.Time, term time.Duration, cutoff func(time.Durat
 		return 0
 	case ahead >= 0:
 		return term + ahead
-	case distance <= term && cutoff(term-distance).Sub(stamp) < time.Second: // there is no pause
+	case distance <= term && cutoff(term-distance).Sub(stamp) < time.Second: // there was no downtime
 		return distance
 	}
 	seconds := sort.Search(int(min(distance, term)/time.Second), func(n int) bool {

@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	// SmallBodyBytes is the size up to which a body never waits for memory. The limit on
-	// connections bounds the sum of such bodies.
+	// SmallBodyBytes is the size up to which a body never waits for memory. The connection limit
+	// bounds the total size of such bodies.
 	SmallBodyBytes = 16 << 10
 	memoryWait     = 10 * time.Second
 )
 
-// The refusals of Body.Read.
+// The errors with which Body.Read rejects a request.
 var (
 	ErrTooLarge = errors.New("the body is too large")
 	ErrNoMemory = errors.New("the broker does not currently have enough free memory for this request")
@@ -61,7 +61,7 @@ func (b *Body) Read(w http.ResponseWriter, r *http.Request) (_ []byte, err error
 	return text.Bytes(), err
 }
 
-// Release gives the memory back.
+// Release returns the body's memory to the pool.
 func (b *Body) Release() { b.reservation.Release() }
 
 type watchedReader struct {

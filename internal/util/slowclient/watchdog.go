@@ -1,4 +1,5 @@
-// Package slowclient disconnects HTTP clients that hold memory and make no progress.
+// Package slowclient disconnects HTTP clients that hold memory and make no progress. A Watchdog
+// monitors one transfer; Body reads a request under one, and Send writes a response under one.
 package slowclient
 
 import (
@@ -12,9 +13,9 @@ import (
 	"github.com/karstlog/karst/internal/util/memory"
 )
 
-// A client is disconnected after IdleTimeout without progress. While others wait for its memory, it must
-// also sustain minRate once Grace has passed, as on the Kafka port. That is checked once in each
-// CheckInterval.
+// A client is disconnected after IdleTimeout without progress. While other requests are waiting for
+// its memory, it must also sustain minRate once Grace has passed, as on the Kafka port. Both
+// conditions are checked every CheckInterval.
 const (
 	IdleTimeout   = time.Minute
 	Grace         = 2 * time.Second
@@ -60,7 +61,7 @@ func Watch(ctx context.Context, setDeadline func(time.Time) error, pools ...*mem
 // RecordProgress records progress: bytes that were read or written.
 func (d *Watchdog) RecordProgress(bytes int) { d.transferred.Add(int64(bytes)) }
 
-// Stop ends the watch. It may be called more than once.
+// Stop stops the Watchdog. It may be called more than once.
 func (d *Watchdog) Stop() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

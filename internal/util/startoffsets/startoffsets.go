@@ -1,7 +1,9 @@
-// Package startoffsets stores where a group member starts in partitions that have no committed offset.
+// Package startoffsets resolves and commits the offsets at which a group member starts in
+// partitions that have no committed offset.
 //
-// franz-go commits only partitions that delivered records; Java's consumer commits every assigned one. Without such a
-// commit, a member that starts at the end and stops before the first record skips all that is written until it returns.
+// franz-go commits only partitions that have delivered records, whereas Java's consumer commits
+// every assigned partition. Without an initial commit, a member that starts at the log end and
+// stops before its first record would skip everything that is produced until it restarts.
 package startoffsets
 
 import (
@@ -22,9 +24,10 @@ const timeout = 10 * time.Second
 // Offsets are positions by topic and partition.
 type Offsets = map[string]map[int32]kgo.EpochOffset
 
-// Hook is a client option. After each assignment it resolves "start" and "end" to offsets, which the member then reads
-// from, and passes them to resolved before fetching begins. err names the partitions that could not be resolved; the client
-// looks those up later by itself.
+// Hook returns client options that resolve the positions "start" and "end" to offsets after each
+// assignment. The member consumes from those offsets, and they are passed to resolved before
+// fetching begins. err lists the partitions that could not be resolved; the client looks those up
+// later automatically.
 func Hook(resolved func(ctx context.Context, cl *kgo.Client, starts Offsets, err error)) []kgo.Opt {
 	var cl *kgo.Client // the two callbacks run one after the other on one goroutine
 	return []kgo.Opt{
@@ -33,12 +36,12 @@ func Hook(resolved func(ctx context.Context, cl *kgo.Client, starts Offsets, err
 			return nil
 		}),
 		kgo.AdjustFetchOffsetsFn(func(ctx context.Context, assigned map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-			if cl == nil { // the program replaced the first callback
+			if cl == nil { // the application replaced the first callback
 				return assigned, nil
 			}
 			starts, err := resolve(ctx, cl, assigned)
 			if ctx.Err() != nil {
-				return nil, ctx.Err() // a rebalance: the client asks again after it
+				return nil, ctx.Err() // a rebalance began; the client calls back after it
 			}
 			// A rebalance that begins now must not cancel the commit; it waits for this callback.
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
@@ -49,7 +52,8 @@ func Hook(resolved func(ctx context.Context, cl *kgo.Client, starts Offsets, err
 	}
 }
 
-// resolve replaces "start" and "end" in assigned, and returns the replacements.
+// resolve replaces the positions "start" and "end" in assigned with offsets, and returns those
+// offsets.
 func resolve(ctx context.Context, cl *kgo.Client, assigned map[string]map[int32]kgo.Offset) (Offsets, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -4,11 +4,13 @@ package subprocess
 
 import "syscall"
 
-// groupIDValidAfterExit says that the id of an ended program still leads to its children.
+// groupIDValidAfterExit indicates that the process id of a program that has exited can still be
+// used to signal its children.
 const groupIDValidAfterExit = true
 
-// newSession gives a process its own group. In the terminal's session that would be a background
-// group, which is stopped without a word when it asks for a password.
+// newSession starts a process in a new session, and thus in its own process group. Within the
+// terminal's session it would be a background group, which is silently stopped when it prompts for
+// a password.
 func newSession() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }
 
 func signalGroup(pid int, sig syscall.Signal) {

@@ -8,7 +8,7 @@ import (
 
 const groupIDValidAfterExit = false
 
-// newSession leaves a process at the console, from which it gets Ctrl-C itself.
+// newSession leaves the process attached to the console, from which it receives Ctrl-C directly.
 func newSession() *syscall.SysProcAttr { return nil }
 
 func signalGroup(pid int, sig syscall.Signal) {

@@ -7,14 +7,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// programAttributes makes the kernel end the program even if the guard is killed too.
+// programAttributes makes the kernel kill the program even if the supervisor is killed together
+// with this process.
 func programAttributes() *syscall.SysProcAttr {
 	attributes := newSession()
 	attributes.Pdeathsig = syscall.SIGKILL
 	return attributes
 }
 
-// tempInputFile returns a file in memory, since a container may have no directory to write to.
+// tempInputFile returns an in-memory file, because a container may have no writable directory.
 func tempInputFile() (f *os.File, discard func(), err error) {
 	fd, err := unix.MemfdCreate("input", unix.MFD_CLOEXEC)
 	if err != nil {

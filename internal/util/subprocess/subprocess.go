@@ -1,12 +1,15 @@
-// Package subprocess runs programs that must neither outlive this process nor pass a deadline.
+// Package subprocess runs programs that must be killed when this process exits or when a deadline
+// passes.
 //
-// A process that is killed or stopped can enforce nothing. So a second process, the guard, learns
-// through a pipe which program runs and for how long it may. It kills the program's process group
-// when that time is over or the pipe closes. The guard is this executable, whose main function must
-// call RunSupervisor if IsSupervisor says so.
+// A process that has been killed or stopped cannot enforce either rule. A Runner therefore starts a
+// second process, the supervisor, and sends it the id and the remaining time of the current program
+// through a pipe. The supervisor kills the program's process group when that time has elapsed or
+// the pipe closes. The supervisor runs this same executable, whose main function must call
+// RunSupervisor if IsSupervisor returns true.
 //
-// The guard also witnesses signals. Like the program it has a session of its own, so a signal for
-// this process or its group reaches neither, and one for all processes of a service reaches both.
+// The supervisor also detects signals. Like the program, it runs in its own session. A signal that
+// is sent to this process or its group reaches neither of them, and a signal that is sent to all
+// processes of a service reaches both.
 package subprocess
 
 import (
@@ -22,17 +25,20 @@ import (
 
 const (
 	supervisorArg = "__guard"
-	// signalQuery takes the place of a process id in a line that asks whether the guard has had a signal.
+	// signalQuery is sent in place of a process id to ask whether the supervisor has received a
+	// signal.
 	signalQuery = -1
 )
 
-// IsSupervisor reports whether a command line, with the executable's name, is that of a guard.
+// IsSupervisor reports whether a command line, including the executable's name, is that of a
+// supervisor.
 func IsSupervisor(args []string) bool { return len(args) == 2 && args[1] == supervisorArg }
 
-// RunSupervisor is the work of the guard. Each line of its input is a question, or replaces the order before
-// it with a program's process id, or 0 for none, and the nanoseconds that it has left.
+// RunSupervisor is the main loop of the supervisor process. Each line of its input is either a
+// signalQuery or a command that replaces the previous one. A command consists of a program's
+// process id, or 0 for none, and the program's remaining time in nanoseconds.
 func RunSupervisor() {
-	signals := catchSignals() // it ends with its input
+	signals := catchSignals() // exit only when the input ends
 	commands, kill := bufio.NewReader(os.Stdin), func() {}
 	for timer := time.AfterFunc(0, kill); ; {
 		var pid int
@@ -58,21 +64,22 @@ func RunSupervisor() {
 	}
 }
 
-// catchSignals includes SIGPIPE, with which an answer to a dead owner would end the guard too early.
+// catchSignals also catches SIGPIPE. Otherwise, a reply to a parent that has died would terminate
+// the supervisor before it has killed the program.
 func catchSignals() chan os.Signal {
 	c := make(chan os.Signal, 1)
 	signal.Notify(c, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
 	return c
 }
 
-// Runner runs one program at a time.
+// Runner runs one program at a time under a supervisor process.
 type Runner struct {
 	supervisor *exec.Cmd
 	commands   io.WriteCloser
 	replies    io.Reader
 }
 
-// New starts the guard.
+// New starts a supervisor process and returns its Runner.
 func New() (*Runner, error) {
 	l := &Runner{}
 	if err := l.startSupervisor(); err != nil {
@@ -96,11 +103,12 @@ func (l *Runner) startSupervisor() error {
 	if err := l.supervisor.Start(); err != nil {
 		return err
 	}
-	_, err = l.querySignalled() // waits until the guard is ready
+	_, err = l.querySignalled() // waits until the supervisor is ready
 	return err
 }
 
-// Signalled reports whether the guard has had a signal since the last call, or has been killed.
+// Signalled reports whether the supervisor has received a signal since the last call, or has been
+// killed.
 func (l *Runner) Signalled() bool {
 	signalled, err := l.querySignalled()
 	return signalled || err != nil
@@ -113,7 +121,7 @@ func (l *Runner) querySignalled() (signalled bool, err error) {
 	return signalled, err
 }
 
-// Close ends the guard, which kills a program that still runs.
+// Close stops the supervisor, which kills the program if it is still running.
 func (l *Runner) Close() {
 	_ = l.commands.Close()
 	_ = l.supervisor.Wait()
@@ -124,15 +132,15 @@ func (l *Runner) send(pid int, left time.Duration) error {
 	return err
 }
 
-// Program is a started program with its process group. The last call must be Kill or Detach.
+// Program is a started program with its process group. The caller must finish with Kill or Detach.
 type Program struct {
 	runner *Runner
 	cmd    *exec.Cmd
 	ended  chan struct{}
 }
 
-// Start starts a program that may run until a deadline. Its input is a file, because a pipe would
-// end early, and without an error, if this process died.
+// Start starts a program that may run until the deadline. The input is passed in a file. With a
+// pipe, the program would see truncated input, and no error, if this process died.
 func (l *Runner) Start(cmd *exec.Cmd, input []byte, deadline time.Time) (*Program, error) {
 	if err := l.send(0, 0); err != nil {
 		return nil, fmt.Errorf("the supervisor process has exited: %w", err)
@@ -153,21 +161,21 @@ func (l *Runner) Start(cmd *exec.Cmd, input []byte, deadline time.Time) (*Progra
 	p.SetDeadline(deadline)
 	go func() {
 		defer close(p.ended)
-		_ = cmd.Wait() // State has the outcome
+		_ = cmd.Wait() // State reports the outcome
 		discard()
 	}()
 	return p, nil
 }
 
-// SetDeadline sets a new deadline.
+// SetDeadline replaces the program's deadline.
 func (p *Program) SetDeadline(deadline time.Time) {
-	_ = p.runner.send(p.cmd.Process.Pid, time.Until(deadline)) // the next Start reports a dead guard
+	_ = p.runner.send(p.cmd.Process.Pid, time.Until(deadline)) // Runner.Start reports a dead supervisor
 }
 
-// Done is closed when the program has ended.
+// Done returns a channel that is closed when the program has exited.
 func (p *Program) Done() <-chan struct{} { return p.ended }
 
-// State waits for the program, and returns how it has ended.
+// State waits for the program to exit, and returns its exit status.
 func (p *Program) State() *os.ProcessState {
 	<-p.ended
 	return p.cmd.ProcessState
@@ -185,14 +193,15 @@ func (p *Program) Signal(sig syscall.Signal) {
 	signalGroup(p.cmd.Process.Pid, sig)
 }
 
-// Kill kills what is left of the process group, and waits for the program.
+// Kill kills the remaining processes of the group, and waits for the program to exit.
 func (p *Program) Kill() {
 	p.Signal(syscall.SIGKILL)
 	p.Detach()
 }
 
-// Detach waits for the program. Processes that it has left behind live on.
+// Detach waits for the program to exit, and stops supervising its process group. Any child
+// processes keep running.
 func (p *Program) Detach() {
 	<-p.ended
-	_ = p.runner.send(0, 0) // the next Start reports a dead guard
+	_ = p.runner.send(0, 0) // Runner.Start reports a dead supervisor
 }

@@ -29,8 +29,8 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// start runs a script, and waits for its first byte of output. rest returns the other bytes when
-// all its processes have ended.
+// start runs a script, and waits for its first byte of output. rest returns the remaining output
+// once all the script's processes have exited.
 func start(t *testing.T, script string, input []byte) (p *Program, rest func() string) {
 	l, err := New()
 	check(t, err)

@@ -1,10 +1,10 @@
 package taskhealth
 
-// Kind is a kind of background work. Its text is a metric label, and must not change between
+// Kind is a category of background tasks. Its value is a metric label, and must not change between
 // releases.
 type Kind string
 
-// The kinds of background work.
+// The kinds of background tasks.
 const (
 	GroupCoordinator Kind = "group-coordinator"
 	ShareCoordinator Kind = "share-coordinator"
@@ -39,12 +39,13 @@ const (
 	StoreHeartbeat Kind = "signs-of-life"
 	Notifications  Kind = "notifications"
 
-	// These are reported while idle ones are dropped early. The Task.Name of TxnIDs is a pattern of ids.
+	// These two kinds are reported while idle transactional ids or producers are being evicted
+	// early. For TxnIDs, Task.Name is a pattern of ids.
 	TxnIDs    Kind = "transactional-ids"
 	Producers Kind = "producers"
 )
 
-// Kinds lists all parts.
+// Kinds lists all kinds of tasks.
 func Kinds() []Kind {
 	return []Kind{
 		GroupCoordinator, ShareCoordinator, TxnCoordinator, TxnMarkers, SchemaRegistry, DeadLetters, Reads, Replication, ReplicaMoves, Syncs, History,
@@ -53,20 +54,20 @@ func Kinds() []Kind {
 	}
 }
 
-// TopicDetailError is an error with a longer text that names topics, or what belongs to them. Its Error
-// names none, because ACLs may hide them from the reader.
+// TopicDetailError is an error that has a more detailed message, which names topics or objects that
+// belong to them. Its Error method names no topics, because ACLs may hide them from the user.
 type TopicDetailError interface {
 	error
 	TextFor(sees func(topic string) bool) string
 }
 
-// Summary is the failures of one Kind: the oldest, and how many there are.
+// Summary describes the failures of one Kind: the oldest failure, and the number of failures.
 type Summary struct {
 	Failure
 	Count int
 }
 
-// Summaries sums up Failures for each kind of work that has any.
+// Summaries returns a Summary for each Kind that has failures.
 func (t *Tracker) Summaries() (out []Summary) {
 	at := map[Kind]int{}
 	for _, f := range t.Failures() {

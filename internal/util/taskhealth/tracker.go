@@ -1,12 +1,14 @@
-// Package taskhealth knows which of a broker's background work fails, since when, and why.
+// Package taskhealth tracks which of a broker's background tasks are failing, since when, and why.
 //
-// A retry loop, or a component that must load before it serves, has no caller to return its error
-// to. It reports the outcome of each attempt to the broker's Tracker. The metrics
-// karst_background_*, their alerts and doctor's findings all come from there.
+// A retry loop, or a component that must load before it serves requests, has no caller to return
+// its error to. Instead it reports the outcome of each attempt to the broker's Tracker. The
+// karst_background_* metrics, their alerts and the findings of `kctl doctor` are all derived from
+// the Tracker.
 //
-// A failure must also end, or the finding would outlive its cause. It ends when the same Task
-// succeeds, when its Owner ends, or by its Expiry. Work that runs only for a client's request is
-// repeated by Retry, because otherwise nobody would notice that the cause is gone.
+// Every failure must eventually be cleared, or its finding would remain after the cause is gone. A
+// failure is cleared when the same Task succeeds, when its Owner ends, or when its Expiry elapses.
+// A task that runs only for a client's request uses Tracker.Retry, because otherwise nothing would
+// detect that the cause is gone.
 package taskhealth
 
 import (
@@ -24,35 +26,35 @@ import (
 )
 
 const (
-	// FailoverGrace is a value for Task.Grace that is longer than a change of leader takes.
+	// FailoverGrace is a value for Task.Grace that is longer than a leader failover takes.
 	FailoverGrace = 5 * time.Second
-	// RetryExpiry is a value for Task.Expiry that is longer than the pause between two retries.
+	// RetryExpiry is a value for Task.Expiry that is longer than the interval between two retries.
 	RetryExpiry = 30 * time.Second
 
 	retryInterval = time.Second
 )
 
-// Task identifies one job of a kind of background work (a Kind). Reports with equal Task values are
-// about the same job.
+// Task identifies one background task of some Kind. Reports with equal Task values refer to the
+// same task.
 type Task struct {
 	Kind Kind
-	// Topic and Partition say which partition the job is for, if Topic is set.
+	// Topic and Partition identify the partition that the task works on, if Topic is set.
 	Topic     string
 	Partition int32
-	Group     string // the group that it is for, if any
-	Name      string // anything else that the job is for: a file, a listener, a mirror
-	Owner     Owner  // nil: the work is wanted for as long as the broker runs
+	Group     string // the group that the task works on, if any
+	Name      string // any other subject of the task: a file, a listener, a mirror
+	Owner     Owner  // nil: the task is needed for as long as the broker runs
 
-	// Grace is how long the work must fail before the failure is reported. It is for errors that a
-	// healthy cluster has too.
+	// Grace is how long the task must keep failing before the failure is reported. It hides errors
+	// that also occur in a healthy cluster.
 	Grace time.Duration
-	// Expiry, if set, ends a failure that is not reported again for so long. It is for work that
-	// may be dropped without a success. Grace then counts from the first failed attempt to the
-	// last.
+	// Expiry, if set, clears a failure that has not been reported again for that long. It is for a
+	// task that may be abandoned without ever succeeding. Grace is then measured from the first
+	// failed attempt to the last one.
 	Expiry time.Duration
 }
 
-// Subject names the work in a message.
+// Subject returns the name by which messages refer to the task.
 func (w Task) Subject() string {
 	if w.Name != "" || w.Topic == "" {
 		return w.Name
@@ -60,13 +62,15 @@ func (w Task) Subject() string {
 	return fmt.Sprintf("%s-%d", w.Topic, w.Partition)
 }
 
-// Owner is what a Task is done for, such as a log or a leadership. Its values must be comparable.
+// Owner is the object whose lifetime bounds a Task, such as a log or a term of leadership. Its
+// values must be comparable.
 type Owner interface {
-	// Ended reports whether the work is no longer wanted. It is called without any lock held.
+	// Ended reports whether the task is no longer needed. It is called without any lock held.
 	Ended() bool
 }
 
-// While returns an Owner that lasts while wanted returns true. Each call returns a different one.
+// While returns an Owner that lasts as long as wanted returns true. Each call returns a distinct
+// Owner.
 func While(wanted func() bool) Owner { return &conditionOwner{wanted} }
 
 type conditionOwner struct{ wanted func() bool }
@@ -87,10 +91,10 @@ func (o contextOwner) Ended() bool {
 	}
 }
 
-// Failure is work whose last attempt has failed.
+// Failure describes a task whose last attempt has failed.
 type Failure struct {
 	Task
-	Err error         // of the last attempt
+	Err error         // the error of the last attempt
 	For time.Duration // since the first failed attempt after the last success
 }
 
@@ -106,7 +110,7 @@ type Tracker struct {
 	}
 }
 
-// failedAttempts describes consecutive failed attempts of one job.
+// failedAttempts describes consecutive failed attempts of one task.
 type failedAttempts struct {
 	first, last time.Time
 	err         error
@@ -130,7 +134,7 @@ func NewTracker() *Tracker {
 	return t
 }
 
-// Run owns the goroutines of Retry until ctx ends.
+// Run waits for ctx to end, and then stops the goroutines that Retry has started.
 func (t *Tracker) Run(ctx context.Context) error { return t.retries.Run(ctx) }
 
 // Report records the outcome of an attempt; nil is a success. The caller may hold any lock.
@@ -154,8 +158,9 @@ func (t *Tracker) Report(w Task, err error) {
 	t.count.Store(int64(len(t.mu.failed)))
 }
 
-// Retry reports a failure, and then calls the function again once a second until the work succeeds
-// or its Owner ends. While such a retry runs, further calls of Retry only report.
+// Retry reports a failure, and then calls attempt once a second until the task succeeds or its
+// Owner ends. While this retry loop runs, further calls of Retry for the task only report their
+// error.
 func (t *Tracker) Retry(w Task, err error, attempt func(context.Context) error) {
 	if t == nil {
 		return
@@ -181,8 +186,8 @@ func (t *Tracker) Retry(w Task, err error, attempt func(context.Context) error) 
 	})
 }
 
-// endRetry ends the retry of w, unless w is still failing, and reports whether it did. The next
-// failure can then start a new retry.
+// endRetry ends the retry loop of w unless w is still failing, and reports whether it did. The next
+// failure can then start a new loop.
 func (t *Tracker) endRetry(w Task) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -193,7 +198,7 @@ func (t *Tracker) endRetry(w Task) bool {
 	return true
 }
 
-// Failures lists the work that has been failing for at least its Task.Grace, oldest failure first.
+// Failures lists the tasks that have been failing for at least their Grace, oldest failure first.
 func (t *Tracker) Failures() (out []Failure) {
 	if t == nil || t.count.Load() == 0 {
 		return nil

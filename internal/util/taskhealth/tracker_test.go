@@ -58,12 +58,12 @@ func TestFailureWithinGracePeriodIsNotReported(t *testing.T) {
 		tr.Report(repeats, errFirst)
 		expect(t, tr, 0)
 		time.Sleep(FailoverGrace)
-		expect(t, tr, 1) // one failed attempt says nothing of work that may have been dropped
+		expect(t, tr, 1) // with an Expiry, a single failed attempt is not reported
 		tr.Report(waits, nil)
 		tr.Report(repeats, errFirst)
 		expect(t, tr, 1)
 		time.Sleep(RetryExpiry + time.Second)
-		tr.Report(repeats, errFirst) // it begins a new row
+		tr.Report(repeats, errFirst) // starts a new run of failures
 		expect(t, tr, 0)
 	})
 }

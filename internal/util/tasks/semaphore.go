@@ -2,8 +2,8 @@ package tasks
 
 import "context"
 
-// Semaphore admits as many holders at once as its channel has capacity. With a capacity of 1 it is
-// a mutex for which a caller stops waiting when its context ends.
+// Semaphore admits as many concurrent holders as its channel has capacity. With a capacity of 1, it
+// is a mutex whose callers stop waiting when their context ends.
 type Semaphore chan struct{}
 
 // Acquire waits until the semaphore admits the caller, who must then call Release. It returns the

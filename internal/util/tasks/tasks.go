@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// Group is a set of goroutines that end together.
+// Group is a set of goroutines that are cancelled together.
 type Group struct {
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -22,7 +22,8 @@ func New() *Group {
 	return g
 }
 
-// Go runs f on a new goroutine with a context that ends with Run. Once Run ends, it reports false and runs nothing.
+// Go runs f on a new goroutine, with a context that is cancelled when Run's context ends. After
+// that, Go returns false and runs nothing.
 func (g *Group) Go(f func(context.Context)) bool {
 	g.mu.RLock()
 	defer g.mu.RUnlock()

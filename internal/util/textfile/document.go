@@ -13,8 +13,8 @@ import (
 	"go.yaml.in/yaml/v4/plugin/aliasdata"
 )
 
-// YAML decodes every document of a file that is not empty. Field names match in any letter case;
-// unknown ones are errors. An anchor remains valid in the file's later documents.
+// YAML decodes every non-empty document of a file. Field names match in any letter case, and
+// unknown fields are errors. An anchor remains valid in the file's later documents.
 func YAML[T any](text []byte) ([]T, error) {
 	if !utf8.Valid(text) {
 		return nil, ErrNotUTF8

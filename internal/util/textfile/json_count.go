@@ -10,15 +10,15 @@ import (
 // decoded only after its values are counted. The count allocates nothing, and covers every list and
 // map at any depth, also those that a type gains later.
 
-// TooManyValuesError refuses JSON with more values than its reader allows.
+// TooManyValuesError reports JSON that has more values than the caller allows.
 type TooManyValuesError struct{ Limit int }
 
 func (e *TooManyValuesError) Error() string {
 	return fmt.Sprintf("the JSON has more than %d values", e.Limit)
 }
 
-// CountValues returns the number of values in a JSON text, with the lists and objects themselves.
-// An empty list or object counts twice. The text need not be valid.
+// CountValues returns the number of values in a JSON text, including the lists and objects
+// themselves. An empty list or object counts twice. The text need not be valid.
 func CountValues(text []byte) int {
 	values, quoted := 1, false
 	for i := 0; i < len(text); i++ {

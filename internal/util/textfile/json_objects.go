@@ -17,7 +17,8 @@ type ObjectReader struct {
 	last    json.RawMessage
 }
 
-// NewObjectReader returns a reader of JSON objects. It refuses an object of more than about maxBytes.
+// NewObjectReader returns a reader of JSON objects. It rejects an object of more than about
+// maxBytes.
 func NewObjectReader(r io.Reader, maxBytes int) *ObjectReader {
 	in := &countingReader{r: r, limit: maxBytes}
 	return &ObjectReader{in: in, decoder: NewDecoder(in)}
@@ -27,7 +28,7 @@ func NewObjectReader(r io.Reader, maxBytes int) *ObjectReader {
 type countingReader struct {
 	r                  io.Reader
 	lines, used, limit int
-	err                error // of the last read, without the text in which jsontext wraps it
+	err                error // the last read's error, before jsontext wraps it
 }
 
 func (m *countingReader) Read(p []byte) (n int, _ error) {

@@ -21,10 +21,11 @@ var (
 // NewDecoder returns a decoder for a stream of JSON values. It accepts what encoding/json does.
 func NewDecoder(r io.Reader) *jsontext.Decoder { return jsontext.NewDecoder(r, lenient...) }
 
-// Parser validates and splits a JSON text in one pass. The parts share the text's memory.
+// Parser validates a JSON text and splits it into values in one pass. The values share the text's
+// memory.
 //
-// After an error, every value is null and every object or array ends. Check End or Failed before
-// you act on the parts.
+// After an error, every value reads as null and every object or array ends. Check End or Failed
+// before you act on the values.
 type Parser struct {
 	decoder jsontext.Decoder
 	in      bytes.Buffer // jsontext reads a bytes.Buffer in place
@@ -55,7 +56,7 @@ func newParser(text []byte, options []jsontext.Options, checkUTF8 bool) *Parser 
 	return p
 }
 
-// Close releases the parser for reuse. The parts remain valid.
+// Close releases the parser for reuse. The values that it has returned remain valid.
 func (p *Parser) Close() {
 	p.in, p.text = bytes.Buffer{}, nil
 	p.decoder.Reset(&p.in) // so that the pool does not retain the text
@@ -65,7 +66,7 @@ func (p *Parser) Close() {
 // Failed reports whether the parser has found an error.
 func (p *Parser) Failed() bool { return p.failed }
 
-// Consumed returns the text up to the end of the last part that was read.
+// Consumed returns the text up to the end of the last value or token that was read.
 func (p *Parser) Consumed() []byte { return p.text[:p.decoder.InputOffset()] }
 
 // End returns an error unless the text is exactly one JSON value. The error is ErrNotUTF8 or a

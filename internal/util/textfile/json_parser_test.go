@@ -15,7 +15,7 @@ var splitSeeds = []string{
 	`{"a":1} {"b"`, `{"a":"}`, `{"\`, `{"a":1,"a":2}`, `["\u0061",{"b":"c"}]`, `"\ud83d \ude00\ud83d"`,
 }
 
-// Every byte in every place of the seeds, and every end.
+// The test tries every byte value at every position of the seeds, and every truncation.
 func TestParserAgreesWithEncodingJSON(t *testing.T) {
 	for _, seed := range splitSeeds {
 		for i := range len(seed) {

@@ -20,11 +20,12 @@ const (
 // ErrNoHeadings means that no line at the top of a table names a known column.
 var ErrNoHeadings = errors.New("the table has no header row")
 
-// Layout says how to recognise a table.
+// Layout specifies how to recognise a table's header row.
 type Layout struct {
 	// Column returns the canonical name for a trimmed heading, or "" if it is unknown.
 	Column func(heading string) string
-	// HeaderlessMinCells allows a table without headings if its first line has at least this many cells. 0 requires headings.
+	// HeaderlessMinCells allows a table without a header row if its first line has at least this
+	// many cells. With 0, a header row is required.
 	HeaderlessMinCells int
 }
 
@@ -40,13 +41,14 @@ type Table struct {
 	skipped bool // an empty row was reported
 }
 
-// Row is one row of a table. Under headings it has exactly one cell for each.
+// Row is one row of a table. If the table has headings, the row has exactly one cell for each.
 type Row struct {
 	Line  int
 	Cells []string
 }
 
-// NewTable reads up to the headings. It returns io.EOF if the input is empty.
+// NewTable reads the input up to and including the header row. It returns io.EOF if the input is
+// empty.
 func NewTable(r io.Reader, layout Layout, warn Warn) (*Table, error) {
 	in := bufio.NewReader(r)
 	t := &Table{warn: warn}
@@ -182,7 +184,8 @@ func (r crToLF) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// skipTitles skips the lines above the headings. It refuses one that has enough cells to be data.
+// skipTitles skips the lines above the header row. It returns an error for a line that has enough
+// cells to be data.
 func (t *Table) skipTitles(titles []string, sep rune) error {
 	for _, title := range titles {
 		if len(split(title, sep)) >= max(2, len(t.Headings)) {
@@ -232,8 +235,8 @@ func (r Row) IsTotal() bool {
 	return slices.ContainsFunc([]string{"total", "totals", "grand total", "sum"}, func(w string) bool { return strings.EqualFold(w, label) })
 }
 
-// ParseInteger parses an integer. It refuses separators and exponents: 1.200 is ambiguous, and
-// 1.2E+11 has lost digits.
+// ParseInteger parses an integer in a table cell. It rejects separators and exponents: 1.200 is
+// ambiguous, and 1.2E+11 has lost digits.
 func ParseInteger[T int32 | int64](cell string) (T, error) {
 	n, err := strconv.ParseInt(strings.TrimSuffix(strings.TrimSpace(cell), ".0"), 10, 64)
 	if errors.Is(err, strconv.ErrRange) || int64(T(n)) != n {

@@ -1,5 +1,6 @@
-// Package textfile reads tables, JSON and YAML as editors, Windows and spreadsheets save them. A file either reads like its
-// clean form or fails with the line and the cause, in words that do not mention Go.
+// Package textfile reads tables, JSON and YAML in the forms in which editors, Windows programs and
+// spreadsheets save them. A file either gives the same result as its plain UTF-8 form, or fails
+// with the line number and the cause. Error messages never mention Go types.
 package textfile
 
 import (
@@ -17,7 +18,7 @@ type Warn func(format string, args ...any)
 
 var (
 	errZeroBytes = errors.New("the text contains NUL bytes; save it as UTF-8")
-	// ErrNotUTF8 is the cause for text in a legacy encoding.
+	// ErrNotUTF8 is returned for text in a legacy encoding.
 	ErrNotUTF8 = errors.New("the text is not UTF-8; save it as UTF-8")
 )
 
@@ -25,8 +26,8 @@ var (
 // unchanged.
 func toUTF8() transform.Transformer { return unicode.BOMOverride(transform.Nop) }
 
-// ToUTF8 drops a byte order mark, and converts UTF-16 that has one. Without a mark it returns b
-// itself, so that a request body is not copied.
+// ToUTF8 drops a byte order mark, and converts UTF-16 that has one. Without a byte order mark it
+// returns b itself, so that a request body is not copied.
 func ToUTF8(b []byte) []byte {
 	if !HasByteOrderMark(b) {
 		return b
@@ -38,7 +39,8 @@ func ToUTF8(b []byte) []byte {
 // maxBOMBytes is the length of the longest byte order mark.
 const maxBOMBytes = 3
 
-// HasByteOrderMark reports whether decoding changes b.
+// HasByteOrderMark reports whether b begins with a byte order mark, in which case ToUTF8 changes
+// it.
 func HasByteOrderMark(b []byte) bool {
 	head := b[:min(len(b), maxBOMBytes)]
 	text, _, _ := transform.Bytes(toUTF8(), head) // see ToUTF8

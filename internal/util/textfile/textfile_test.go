@@ -193,7 +193,7 @@ func TestDecodeYAMLAndJSONDocuments(t *testing.T) {
 	}
 }
 
-// FuzzDocuments checks that no input panics, and that the JSON decoder's words about Go types never reach a message.
+// FuzzDocuments checks that no input causes a panic, and that no error message mentions Go types.
 func FuzzDocuments(f *testing.F) {
 	for _, seeds := range []map[string]string{yamlDocuments, jsonDocuments, objectStreams} {
 		for text := range seeds {

@@ -32,9 +32,9 @@ var (
 	errTooLong = fmt.Errorf("longer than %d years", math.MaxInt64/(365*day))
 )
 
-// Duration reads one or more numbers with units: "90s", "1.5h", "1h30m", "90 min", "1w2d". A bare
-// number is milliseconds, as in Kafka's settings. The case of a unit does not matter, except that M
-// is refused.
+// Duration parses one or more numbers with units: "90s", "1.5h", "1h30m", "90 min", "1w2d". A bare
+// number is milliseconds, as in Kafka's settings. Units are case-insensitive, except that M is
+// rejected, because it could mean months or minutes.
 func Duration(s string) (time.Duration, error) {
 	text := strings.TrimSpace(s)
 	if strings.Trim(text, "0123456789.") == "" {
@@ -53,9 +53,10 @@ func Duration(s string) (time.Duration, error) {
 	return time.Duration(total.Int64()), nil
 }
 
-// DurationIn reads what Duration reads, except for a bare number, and returns how many units that is.
-// The duration may exceed the 292 years of a time.Duration. ok is false if the text is no duration,
-// or if the count is not a whole number ("1500ms" in seconds) or does not fit.
+// DurationIn parses the same syntax as Duration, except for a bare number, and returns the duration
+// as a number of units. The duration may exceed the 292 years of a time.Duration. ok is false if
+// the text is not a duration, or if the result is not a whole number ("1500ms" in seconds) or
+// overflows.
 func DurationIn(s string, unit time.Duration) (n int64, ok bool) {
 	total, roundedOff, err := nanoseconds(s, units)
 	if s == "" || err != nil || capitalM().MatchString(s) {
@@ -71,13 +72,14 @@ func DurationIn(s string, unit time.Duration) (n int64, ok bool) {
 	return count.Int64(), count.IsInt64() && math.Abs(excess) <= tolerance
 }
 
-// MonthsOrMinutesHint says what to write in place of a number that is followed by a capital M.
+// MonthsOrMinutesHint returns advice on what to write in place of a number that is followed by a
+// capital M.
 func MonthsOrMinutesHint(number string) string {
-	months, _ := strconv.ParseFloat(number, 64) // only advice depends on it
+	months, _ := strconv.ParseFloat(number, 64) // only the hint depends on it
 	return fmt.Sprintf("use %.0fd for months or %sm for minutes", math.Round(30*months), number)
 }
 
-// ISODuration reads ISO 8601's PnDTnHnMnS, in either case. For a duration that does not fit, it
+// ISODuration parses ISO 8601's PnDTnHnMnS, in upper or lower case. If the duration overflows, it
 // returns the longest time.Duration along with the error.
 func ISODuration(s string) (time.Duration, error) {
 	text, hasP := strings.CutPrefix(strings.ToUpper(s), "P")
@@ -94,8 +96,8 @@ func ISODuration(s string) (time.Duration, error) {
 }
 
 // nanoseconds adds up the terms of a text such as "1h30m". The keys of known are in lower case.
-// Each fraction is rounded to a nanosecond, and roundedOff is what total lacks because of that. The
-// error is errSyntax or errTooLong.
+// Each fraction is rounded to a nanosecond, and roundedOff is the exact sum minus total. The error
+// is errSyntax or errTooLong.
 func nanoseconds(text string, known map[string]time.Duration) (total *big.Int, roundedOff float64, _ error) {
 	total = new(big.Int)
 	for text != "" {
@@ -122,6 +124,6 @@ func nanoseconds(text string, known map[string]time.Duration) (total *big.Int, r
 }
 
 func toFloat(n *big.Int) float64 {
-	f, _ := n.Float64() // the nearest will do
+	f, _ := n.Float64() // the nearest value is sufficient
 	return f
 }

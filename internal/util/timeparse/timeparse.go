@@ -1,5 +1,5 @@
-// Package timeparse reads durations and times as people type them and as databases export them, for
-// kctl, the console and settings. A text that has two readings, or does not fit, is refused.
+// Package timeparse parses durations and times as people type them and as databases export them,
+// for kctl, the console and settings. Input that is ambiguous or out of range is rejected.
 package timeparse
 
 import (
@@ -12,14 +12,15 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// lastMillis ends the year 9999. A greater number counts microseconds or nanoseconds.
+// lastMillis is the end of the year 9999. A greater number must be in microseconds or nanoseconds.
 const lastMillis = 253402300799999
 
-// Time reads a date with an optional time and zone (UTC without one), milliseconds since 1970,
-// "now", or a duration before now ("-2h"). It ignores a leading @, which marks a time in a position.
+// Time parses a date with an optional time and zone (UTC by default), milliseconds since 1970,
+// "now", or a duration before now ("-2h"). It ignores a leading @, which distinguishes a time from
+// an offset where either is allowed.
 func Time(s string, now time.Time) (time.Time, error) { return TimeIn(s, now, time.UTC) }
 
-// TimeIn is Time with another zone for a date that names none.
+// TimeIn is like Time, but uses the zone local for a date that specifies none.
 func TimeIn(s string, now time.Time, local *time.Location) (time.Time, error) {
 	s = strings.TrimPrefix(s, "@")
 	if s == "now" {
@@ -43,9 +44,9 @@ func TimeIn(s string, now time.Time, local *time.Location) (time.Time, error) {
 	return dateIn(s, local)
 }
 
-// CheckNotDate returns an error for a number that also reads as a date, such as 20240101000000. It is
-// not taken as that date either: scripts write it in their local zone, which it does not name. No
-// time between 1977 and 2286 has such a number of milliseconds.
+// CheckNotDate returns an error for a number that could also be a date, such as 20240101000000.
+// Such a number is not parsed as a date either, because scripts write it in their local zone, which
+// it does not specify. The check affects no timestamp in milliseconds between 1977 and 2286.
 func CheckNotDate(digits string) error {
 	const layout = "20060102150405"
 	n := len(digits)
@@ -63,8 +64,8 @@ func CheckNotDate(digits string) error {
 // maxAhead allows for "tomorrow" in any zone, and for a clock that is wrong.
 const maxAhead = 48 * time.Hour
 
-// PastTime is Time for a command that deletes or restores up to a time. It refuses a time far in the
-// future, which is a slip that would select everything.
+// PastTime is like Time, for a command that deletes or restores records up to a time. It rejects a
+// time far in the future, because such a typo would select everything.
 func PastTime(s string, now time.Time) (time.Time, error) {
 	t, err := Time(s, now)
 	if err == nil && t.After(now.Add(maxAhead)) {
@@ -74,12 +75,12 @@ func PastTime(s string, now time.Time) (time.Time, error) {
 	return t, err
 }
 
-// WrongUnitWarning is the format of the warning for a text of which MayBeSecondsOrYear holds.
+// WrongUnitWarning is the format of the warning for a text for which MayBeSecondsOrYear is true.
 const WrongUnitWarning = "%s is in 1970, because a number is interpreted as a Unix timestamp in milliseconds, " +
 	"not seconds or years"
 
-// MayBeSecondsOrYear reports whether s is a number that would be a time of our days if it counted
-// seconds or years. Time reads it as milliseconds, which is in 1970.
+// MayBeSecondsOrYear reports whether s is a number that would be a recent time if it were Unix
+// seconds or a year. Time parses it as milliseconds, which gives a time in 1970.
 func MayBeSecondsOrYear(s string) bool {
 	n, err := strconv.ParseInt(strings.TrimPrefix(s, "@"), 10, 64)
 	return err == nil && (n >= 1e9 && n < 1e10 || n > 2000 && n < 2100)
@@ -93,7 +94,8 @@ var (
 	regionForm = lazyregexp.New(`^\[?([A-Z][A-Za-z]+(?:/[A-Z][\w+-]+)+)\]?$`)
 )
 
-// Date reads a date as ISO 8601, SQL, HTTP and mail write it, with an optional time and zone.
+// Date parses a date in the formats of ISO 8601, SQL, HTTP and email, with an optional time and
+// zone.
 func Date(s string) (time.Time, error) { return dateIn(s, time.UTC) }
 
 // HasNoZone reports whether s is written as a date without a zone.
@@ -125,8 +127,8 @@ func dateIn(s string, local *time.Location) (time.Time, error) {
 	return t, nil
 }
 
-// inZone reads the date and time of clock, which is given in UTC, as local time in zone, and
-// returns that moment. An empty zone stands for local.
+// inZone interprets the date and time of clock, which is given in UTC, as local time in zone, and
+// returns that instant. An empty zone means local.
 func inZone(clock time.Time, zone string, local *time.Location) (time.Time, error) {
 	if zone == "" {
 		return inRegion(clock, local)
@@ -142,7 +144,7 @@ func inZone(clock time.Time, zone string, local *time.Location) (time.Time, erro
 		return inRegion(clock, region)
 	}
 	if m := offsetForm().FindStringSubmatch(strings.Replace(zone, "−", "-", 1)); m != nil {
-		n, _ := strconv.Atoi(strings.Replace(m[2], ":", "", 1)) // digits
+		n, _ := strconv.Atoi(strings.Replace(m[2], ":", "", 1)) // offsetForm admits only digits
 		hours, minutes := n, 0
 		if len(m[2]) > 2 {
 			hours, minutes = n/100, n%100
@@ -155,7 +157,7 @@ func inZone(clock time.Time, zone string, local *time.Location) (time.Time, erro
 			return clock.Add(-offset), nil
 		}
 	}
-	return time.Time{}, fmt.Errorf("the time zone %.20q is unknown or ambiguous", zone) // CST and IST name several
+	return time.Time{}, fmt.Errorf("the time zone %.20q is unknown or ambiguous", zone) // CST and IST each name several zones
 }
 
 // inRegion reads clock as local time in a region such as Europe/Paris. It tries the UTC offsets of

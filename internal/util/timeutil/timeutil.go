@@ -1,21 +1,22 @@
-// Package timeutil has aligned timers for periodic work, a sleep that can be interrupted, and the call
-// that wakes a waiting goroutine. Periodic work runs at multiples of its interval on the wall
-// clock, so that an idle process wakes once for all of it.
+// Package timeutil provides aligned timers for periodic work, exponential backoff, an interruptible
+// sleep, and a non-blocking way to wake a goroutine. Periodic work runs at ticks, which are the
+// multiples of its interval on the wall clock, so that an idle process wakes only once for all of
+// it.
 package timeutil
 
 import "time"
 
-// BaseInterval is the shortest interval of periodic work. All others are multiples of it.
+// BaseInterval is the shortest interval of periodic work. All other intervals are multiples of it.
 const BaseInterval = 100 * time.Millisecond
 
-// SinceTick is the time from the last multiple of interval to now.
+// SinceTick returns the time from the last multiple of interval to now.
 func SinceTick(now time.Time, interval time.Duration) time.Duration {
 	return time.Duration(now.UnixNano()) % interval
 }
 
-// UntilTick is the time from now to the next multiple of interval. It skips a multiple that is less than an eighth of interval
-// away: a timer that fired early would otherwise repeat its work. A step of the wall clock changes one wait by less than
-// interval.
+// UntilTick returns the time from now to the next multiple of interval. It skips a multiple that is
+// less than an eighth of interval away, because a timer that fired early would otherwise repeat its
+// work. A step of the wall clock changes one wait by less than interval.
 func UntilTick(now time.Time, interval time.Duration) time.Duration {
 	left := interval - SinceTick(now, interval)
 	if left < interval/8 {
@@ -41,7 +42,7 @@ func SleepOrWake(stop, wake <-chan struct{}, d time.Duration) bool {
 }
 
 // Wake wakes the goroutine that receives from c, a channel of capacity 1. It never blocks: if a
-// wake-up is already pending, that one serves for both.
+// wake-up is already pending, the two are coalesced.
 func Wake(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -43,8 +43,8 @@ func Parse(s string) (UUID, error) {
 // String is the 22-character form.
 func (u UUID) String() string { return base64.RawURLEncoding.EncodeToString(u[:]) }
 
-// IsZero tells whether u is "none".
+// IsZero reports whether u is the zero UUID, which means "none".
 func (u UUID) IsZero() bool { return u == UUID{} }
 
-// Compare orders ids by their bytes, for places where iteration must have one order.
+// Compare orders ids by their bytes, for code that needs a deterministic iteration order.
 func (u UUID) Compare(v UUID) int { return uuid.UUID(u).Compare(uuid.UUID(v)) }

@@ -12,9 +12,10 @@ import (
 	"syscall"
 )
 
-// WriteAtomic replaces the file path with b. It writes and syncs a file beside it, renames that,
-// and syncs the directory. After a crash the file has either its old or its new content; after a
-// nil error, the new one. The caller must be the only writer of path.
+// WriteAtomic replaces the file path with b. It writes and syncs a temporary file in the same
+// directory, renames it, and syncs the directory. After a crash the file has either its old or its
+// new content; if WriteAtomic has returned nil, it has the new content. The caller must be the only
+// writer of path.
 func WriteAtomic(fsys FS, path string, b []byte) error {
 	if err := Replace(fsys, path, b); err != nil {
 		return err
@@ -22,8 +23,8 @@ func WriteAtomic(fsys FS, path string, b []byte) error {
 	return fsys.SyncDir(filepath.Dir(path))
 }
 
-// Replace is WriteAtomic for a caller that syncs the directory itself. Until then, a crash may
-// bring the old state back.
+// Replace is like WriteAtomic, for a caller that syncs the directory itself. Until that sync, a
+// crash may restore the old content.
 func Replace(fsys FS, path string, b []byte) error {
 	return replace(fsys, path+".tmp", path, b, 0o644)
 }
@@ -31,10 +32,11 @@ func Replace(fsys FS, path string, b []byte) error {
 // WriteSynced writes and syncs a file. It is not atomic and does not sync the directory.
 func WriteSynced(fsys FS, path string, b []byte) error { return writeSynced(fsys, path, b, 0o644) }
 
-// WriteUserFile is WriteAtomic for a file of the real disk that a command writes, such as a key or
-// a profile. The file has exactly the mode perm, and never a wider one. Several commands may write
-// at once, so each has a temporary file of its own. The directory is made if it is missing; for a
-// file that only its owner may read, pass a dirPerm that says the same.
+// WriteUserFile is like WriteAtomic, for a file that a command writes to the real file system, such
+// as a key or a profile. The file gets exactly the mode perm, and never has a wider one. Several
+// commands may write concurrently, so each uses its own temporary file. A missing directory is
+// created with dirPerm; for a file that only its owner may read, pass an equally restrictive
+// dirPerm.
 func WriteUserFile(path string, b []byte, perm, dirPerm fs.FileMode) error {
 	return writeUserFile(OS(), path, b, perm, dirPerm)
 }
@@ -60,8 +62,8 @@ func writeUserFile(fsys FS, path string, b []byte, perm, dirPerm fs.FileMode) er
 	return SyncDirIfPossible(fsys, dir)
 }
 
-// SyncDirIfPossible is SyncDir that accepts a file system without it. Windows, SMB and some FUSE
-// file systems cannot sync a directory.
+// SyncDirIfPossible is like SyncDir, but succeeds on a file system that cannot sync a directory, as
+// on Windows, SMB and some FUSE file systems.
 func SyncDirIfPossible(fsys FS, dir string) error {
 	err := fsys.SyncDir(dir)
 	if runtime.GOOS == "windows" || errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {

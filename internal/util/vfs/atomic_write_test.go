@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// stepsFS notes the calls that make a replaced file durable.
+// stepsFS records the calls that make a replaced file durable.
 type stepsFS struct {
 	FS
 	steps     []string

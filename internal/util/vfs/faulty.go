@@ -18,12 +18,13 @@ var ErrCrashed = errors.New("process crashed")
 
 var errAfterCrash = fmt.Errorf("%w before this operation", ErrCrashed)
 
-// Kind says what an operation does.
+// Kind is the type of a file system operation.
 type Kind string
 
-// The kinds of operations. Those in MutatingKinds alter what is on disk or what of it is durable.
+// The kinds of operations. Those in MutatingKinds change the content of the disk, or make it
+// durable.
 const (
-	Create      Kind = "create" // an open that makes the file
+	Create      Kind = "create" // an open that creates the file
 	Open        Kind = "open"
 	Read        Kind = "read"
 	Write       Kind = "write"
@@ -43,7 +44,8 @@ const (
 	Preallocate Kind = "reserve"
 )
 
-// MutatingKinds are the kinds that alter what is on disk: the points at which a crash makes a difference.
+// MutatingKinds returns the kinds of operations that change the disk. These are the points at which
+// a crash makes a difference.
 func MutatingKinds() []Kind {
 	return []Kind{Create, Write, Sync, Truncate, Rename, Remove, Mkdir, SyncDir, SyncDisk}
 }
@@ -52,7 +54,7 @@ func MutatingKinds() []Kind {
 type Op struct {
 	Kind Kind
 	Path string
-	To   string // of a rename
+	To   string // the target of a rename
 	Off  int64  // of a read or write; the size of a truncation
 	Len  int    // of a read or write
 }
@@ -70,8 +72,9 @@ func (o Op) String() string {
 	return fmt.Sprintf("%s %s", o.Kind, o.Path)
 }
 
-// Fault is what happens instead of an operation. Half of a failing write's bytes are written before the error. A failing
-// sync leaves pages that count as clean but never reach the disk, as on Linux.
+// Fault is an error that is injected in place of an operation. A failing write writes half of its
+// bytes before it returns the error. A failing sync leaves pages that count as clean but never
+// reach the disk, as on Linux.
 type Fault struct{ Err error }
 
 // Faulty wraps another file system. It counts and records operations and injects faults.
@@ -96,7 +99,7 @@ type nthFault struct {
 	crash bool
 }
 
-// NewFaulty wraps inner. It records MutatingKinds.
+// NewFaulty wraps inner. Initially it records the operations of MutatingKinds.
 func NewFaulty(inner FS) *Faulty {
 	f := &Faulty{inner: inner}
 	f.mu.counts = map[Kind]int{}
@@ -105,15 +108,16 @@ func NewFaulty(inner FS) *Faulty {
 	return f
 }
 
-// SetHook sets a function that sees every operation before it is done and may return what happens instead. It is called
-// without locks and may block: that is a disk that stalls.
+// SetHook sets a function that is called before every operation, and may return a Fault to inject.
+// It is called without locks, and may block to simulate a stalled disk.
 func (f *Faulty) SetHook(hook func(Op) *Fault) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.mu.hook = hook
 }
 
-// FailNth fails the nth operation from now, counted from 1 over the given kinds, all of them if none is given.
+// FailNth makes the nth operation from now fail, counting from 1. Only operations of the given
+// kinds count, or all operations if no kind is given.
 func (f *Faulty) FailNth(n int, err error, kinds ...Kind) {
 	f.scheduleFault(nthFault{n, kinds, err, false})
 }
@@ -129,7 +133,7 @@ func (f *Faulty) scheduleFault(p nthFault) {
 	f.mu.nth[f.mu.nextID] = p
 }
 
-// Crash ends the process now: every later operation fails with ErrCrashed.
+// Crash simulates a process crash: every later operation fails with ErrCrashed.
 func (f *Faulty) Crash() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -152,7 +156,8 @@ func (f *Faulty) ClearFaults() {
 	f.mu.crashed = false
 }
 
-// Count is how many operations of these kinds there were; of all kinds if none is given.
+// Count returns the number of operations of the given kinds so far, or of all kinds if none is
+// given.
 func (f *Faulty) Count(kinds ...Kind) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -165,7 +170,7 @@ func (f *Faulty) Count(kinds ...Kind) int {
 	return n
 }
 
-// Record sets the kinds that Ops lists, and forgets what was recorded.
+// Record sets the kinds that Ops lists, and discards the operations that were recorded so far.
 func (f *Faulty) Record(kinds ...Kind) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -409,7 +414,8 @@ func firstHalf(bufs [][]byte, n int) [][]byte {
 	return out
 }
 
-// Sync fails as Linux does: what could not be written counts as clean from then on, and a second sync succeeds.
+// Sync fails as it does on Linux: the pages that could not be written count as clean from then on,
+// and a second sync succeeds.
 func (f *faultyFile) Sync() error {
 	if err := f.beforeSync(0); err != nil {
 		return err

@@ -8,8 +8,8 @@ import (
 
 // Hooks for Faulty.SetHook that behave as Linux and its filesystems do.
 
-// FailSyncs accepts writes and fails the syncs of files with err, as a full thin pool or NFS over
-// quota does. On a Mem the lost pages stay readable until a power failure or File.DropCache.
+// FailSyncs returns a hook that accepts writes but fails syncs with err, as a full thin pool or NFS
+// over quota does. On a Mem, the lost pages stay readable until a power loss or File.DropCache.
 func FailSyncs(err error) func(Op) *Fault {
 	return func(op Op) *Fault {
 		if op.Kind == Sync || op.Kind == SyncDisk {
@@ -22,7 +22,8 @@ func FailSyncs(err error) func(Op) *Fault {
 // errIgnored makes a sync of the whole disk succeed without writing anything.
 var errIgnored = errors.New("simulated fault: the sync is ignored")
 
-// ReadOnly is a file system that turned read-only after an error: every change fails, but syncfs succeeds.
+// ReadOnly is a hook that simulates a file system which became read-only after an error: every
+// change fails, but syncfs succeeds.
 func ReadOnly(op Op) *Fault {
 	switch {
 	case op.Kind == SyncDisk:
@@ -33,7 +34,8 @@ func ReadOnly(op Op) *Fault {
 	return nil
 }
 
-// FailDirRenames refuses to rename the directories of fsys, as overlayfs does with those of a container's image.
+// FailDirRenames returns a hook that fails renames of directories with EXDEV, as overlayfs does for
+// the directories of a container's image.
 func FailDirRenames(fsys FS) func(Op) *Fault {
 	return func(op Op) *Fault {
 		if op.Kind != Rename {
@@ -46,7 +48,8 @@ func FailDirRenames(fsys FS) func(Op) *Fault {
 	}
 }
 
-// StallUntil blocks every change until end is closed. Then they all succeed.
+// StallUntil returns a hook that blocks every mutating operation until end is closed. The
+// operations then succeed.
 func StallUntil(end <-chan struct{}) func(Op) *Fault {
 	return func(op Op) *Fault {
 		if slices.Contains(MutatingKinds(), op.Kind) {

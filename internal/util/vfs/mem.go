@@ -15,9 +15,9 @@ import (
 	"time"
 )
 
-// Mem is a file system in memory that simulates power failures. It tracks unsynced pages and
-// directory changes. PowerLoss keeps a seeded subset of them, and may tear a page between two
-// sectors. It is stricter than ext4: syncing a file does not make its name durable.
+// Mem is an in-memory file system that simulates power loss. It tracks unsynced pages and directory
+// changes. PowerLoss keeps a seeded subset of them, and may tear a page between two sectors. Mem is
+// stricter than ext4: syncing a file does not make its directory entry durable.
 type Mem struct {
 	wall func() time.Time
 	mu   struct {
@@ -25,18 +25,18 @@ type Mem struct {
 		root  *memDir
 		rng   *rand.Rand
 		locks map[string]int
-		seq   int // numbers directory changes
+		seq   int // the sequence number of the last directory change
 
 		ignoreCase bool
 	}
-	generation     atomic.Int64 // incremented by each power failure and kill, which invalidates open files
-	boots          atomic.Int64 // simulated power failures so far
+	generation     atomic.Int64 // incremented by each power loss and kill, which invalidates open files
+	boots          atomic.Int64 // simulated power losses so far
 	capacity, used atomic.Int64 // bytes
 	externalUsage  atomic.Int64 // bytes beyond the capacity, which other programs use
 }
 
-// reserveSpace reserves up to n bytes of the disk and says how many fit. A negative n gives bytes
-// back.
+// reserveSpace reserves up to n bytes of the disk and returns how many fit. A negative n frees
+// bytes.
 func (m *Mem) reserveSpace(n int64) int64 {
 	for {
 		used := m.used.Load()
@@ -57,8 +57,8 @@ type memDir struct {
 // memNode is a *memDir or an *inode.
 type memNode interface{ info(name string) memInfo }
 
-// dirChange is a creation, a removal or, with two parts, a rename. A power failure keeps all of it
-// or nothing.
+// dirChange is a creation, a removal or, with two parts, a rename. It survives a power loss either
+// completely or not at all.
 type dirChange struct {
 	seq   int
 	parts []changePart
@@ -89,7 +89,8 @@ func newMemDir(now time.Time) *memDir {
 	return &memDir{entries: map[string]memNode{}, durable: map[string]memNode{}, modTime: now}
 }
 
-// NewMem returns an empty file system of 1 TiB. seed decides what simulated power failures keep.
+// NewMem returns an empty file system of 1 TiB. seed determines which unsynced data survives a
+// simulated power loss.
 func NewMem(seed uint64) *Mem {
 	m := &Mem{wall: time.Now}
 	m.mu.root = newMemDir(m.wall())
@@ -99,13 +100,14 @@ func NewMem(seed uint64) *Mem {
 	return m
 }
 
-// SetClock replaces the clock that gives files their times. Call it before the first operation.
+// SetClock replaces the clock for modification times. Call it before the first operation.
 func (m *Mem) SetClock(wall func() time.Time) { m.wall = wall }
 
 // SetCapacity sets the size of the disk in bytes. Writes beyond it fail with ENOSPC.
 func (m *Mem) SetCapacity(n int64) { m.capacity.Store(n) }
 
-// SetExternalUsage makes the disk n bytes larger than its capacity, as if other programs' files took those.
+// SetExternalUsage makes the disk report a size that is n bytes larger than its capacity, as if the
+// files of other programs occupied those bytes.
 func (m *Mem) SetExternalUsage(n int64) { m.externalUsage.Store(n) }
 
 func pathError(op, path string, err error) error { return &fs.PathError{Op: op, Path: path, Err: err} }
@@ -469,7 +471,7 @@ type memDisk struct {
 	generation int64
 }
 
-// Sync applies all changes of directories and syncs all files that have a name.
+// Sync makes all directory changes durable, and syncs all files that have not been unlinked.
 func (d *memDisk) Sync() error {
 	d.m.mu.Lock()
 	defer d.m.mu.Unlock()
@@ -493,8 +495,7 @@ func (d *memDisk) loseDirty() {
 	d.m.eachLocked(func(*memDir) {}, (*inode).loseDirtyPages)
 }
 
-// eachLocked visits all directories and files that have a name. The order of the visits does not
-// matter.
+// eachLocked visits all directories and files that have not been unlinked, in no particular order.
 func (m *Mem) eachLocked(dir func(*memDir), file func(*inode)) {
 	next := []*memDir{m.mu.root}
 	for len(next) > 0 {

@@ -7,30 +7,32 @@ import (
 	"slices"
 )
 
-// KillProcess does what kill -9 does: open files and locks are gone, all that was written stays.
+// KillProcess simulates kill -9: open files and locks become invalid, and everything that was
+// written remains.
 func (m *Mem) KillProcess() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.invalidateOpenFilesLocked()
 }
 
-// PowerLoss simulates a power failure. It keeps or loses each unsynced page and directory change,
-// according to the seed. Open files and locks are gone. Everything that was kept counts as synced.
+// PowerLoss simulates a power loss. It keeps or loses each unsynced page and directory change,
+// according to the seed. Open files and locks become invalid. Everything that survives counts as
+// synced.
 func (m *Mem) PowerLoss() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.losePowerLocked(survivalChooser{m.mu.rng, []float64{0, 0.5, 0.5, 0.9, 1}[m.mu.rng.IntN(5)]})
 }
 
-// LoseUnsynced simulates a power failure that loses everything that was not synced.
+// LoseUnsynced simulates a power loss in which all unsynced data is lost.
 func (m *Mem) LoseUnsynced() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.losePowerLocked(survivalChooser{m.mu.rng, 0})
 }
 
-// BootID identifies the boot of the machine that a Mem simulates: it changes with each power
-// failure. It is empty for other filesystems.
+// BootID returns the boot id of the machine that a Mem simulates, which changes with each power
+// loss. It is empty for other file systems.
 func BootID(fsys FS) string {
 	switch f := fsys.(type) {
 	case *Mem:
@@ -41,8 +43,7 @@ func BootID(fsys FS) string {
 	return ""
 }
 
-// survivalChooser decides which unsynced data survives a power failure: each item with probability
-// p.
+// survivalChooser decides which unsynced data survives a power loss: each item with probability p.
 type survivalChooser struct {
 	rng *rand.Rand
 	p   float64
@@ -88,7 +89,7 @@ func (d *memDir) collectChanges(seen map[*memDir]bool, out *[]*dirChange) {
 			}
 		}
 	}
-	for _, c := range d.pending { // a directory that was made and removed again, or moved
+	for _, c := range d.pending { // a directory that was created and then removed, or moved
 		for _, p := range c.parts {
 			if sub, ok := p.node.(*memDir); ok {
 				sub.collectChanges(seen, out)
@@ -97,8 +98,8 @@ func (d *memDir) collectChanges(seen map[*memDir]bool, out *[]*dirChange) {
 	}
 }
 
-// survivingTree copies the durable tree, so that files opened before the power failure cannot
-// change it.
+// survivingTree copies the durable tree, so that files opened before the power loss cannot change
+// it.
 func (d *memDir) survivingTree(k survivalChooser, inodes map[*inode]*inode) *memDir {
 	n := newMemDir(d.modTime)
 	for _, name := range slices.Sorted(maps.Keys(d.durable)) {

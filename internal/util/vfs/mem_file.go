@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// ErrStaleFile says that the file was opened before the machine lost power, or by a process that was killed since.
+// ErrStaleFile reports that the file was opened before a simulated power loss, or by a process that
+// has since been killed.
 var ErrStaleFile = errors.New("file belongs to a process that ended")
 
 const (
@@ -28,7 +29,7 @@ type inode struct {
 	mu      sync.RWMutex
 	data    []byte
 	synced  int64            // size on disk
-	dirty   map[int64][]byte // by page number: what the next sync will replace
+	dirty   map[int64][]byte // by page number: the content on disk, until the next sync
 	lost    map[int64][]byte // pages that a failed sync marked clean without writing them
 	perm    fs.FileMode
 	modTime time.Time
@@ -111,8 +112,8 @@ func (i *inode) syncPrefix(n int64) {
 	maps.DeleteFunc(i.dirty, func(page int64, _ []byte) bool { return page*pageSize < n || page*pageSize >= size })
 }
 
-// loseDirtyPages is what Linux may do when it could not write: the pages count as clean from now
-// on.
+// loseDirtyPages marks the dirty pages as clean without writing them, as Linux may do after a write
+// error.
 func (i *inode) loseDirtyPages() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -145,7 +146,7 @@ func (i *inode) freedLocked() int64 {
 	return int64(len(i.data))
 }
 
-// afterPowerLoss returns the file as a power failure leaves it.
+// afterPowerLoss returns the state of the file after a power loss.
 func (i *inode) afterPowerLoss(k survivalChooser) *inode {
 	i.mu.Lock()
 	defer i.mu.Unlock()

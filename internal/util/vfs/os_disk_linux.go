@@ -11,8 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// syncfsTypes are the types on which syncfs(2) is known to flush everything, including the disk's cache, and to
-// report write errors. overlayfs does not pass the errors up, and FUSE does not pass the call to its server.
+// syncfsTypes are the file system types on which syncfs(2) is known to flush everything, including
+// the disk's cache, and to report write errors. overlayfs does not propagate the errors, and FUSE
+// does not pass the call to its server.
 var syncfsTypes = [...]uint32{
 	unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC,
 	unix.TMPFS_MAGIC,

@@ -39,11 +39,12 @@ func (f *osFile) SyncPrefix(n int64) (supported bool, err error) {
 	return supported, err
 }
 
-// WriteBack is sync_file_range. Some sandboxes lack or forbid that call, and have then written
-// nothing.
+// WriteBack calls sync_file_range. It does nothing in a sandbox that does not implement that call
+// or forbids it.
 func (f *osFile) WriteBack(off, n int64) error {
 	return f.control("sync_file_range", func(fd int) error {
-		// An empty set of flags does nothing, so its error cannot be that of a write.
+		// Probe for support with an empty set of flags. That call does nothing, so its error cannot
+		// be a write error.
 		if unavailable := unix.SyncFileRange(fd, off, n, 0) != nil; unavailable {
 			return nil
 		}
@@ -128,7 +129,8 @@ func (f *osFile) CachedUntil(off, end int64) int64 {
 	return end
 }
 
-// Prefetch asks in pieces, because the kernel cuts each request to the device's read-ahead.
+// Prefetch issues its requests in chunks, because the kernel limits each request to the device's
+// read-ahead size.
 func (f *osFile) Prefetch(off, n int64) {
 	const chunk = 128 << 10
 	_ = f.control("fadvise", func(fd int) (err error) {

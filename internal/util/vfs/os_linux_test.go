@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestSpaceExcludesBlocksReservedForRoot: of 100 blocks 20 are used and 60 are kept for root, so that 20 of 40 are free.
+// Of 100 blocks, 20 are used and 60 are reserved for root, so that 20 of 40 are free.
 func TestSpaceExcludesBlocksReservedForRoot(t *testing.T) {
 	total, free := totalAndFreeBytes(&unix.Statfs_t{Blocks: 100, Bfree: 80, Bavail: 20, Bsize: 4096})
 	if total != 40*4096 || free != 20*4096 {

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// onlyDirectory makes open refuse any other file.
+// onlyDirectory makes open fail for anything but a directory.
 const onlyDirectory = unix.O_DIRECTORY
 
 // open is os.OpenFile without the attempt to add the file to the poller, which takes five system
@@ -26,8 +26,8 @@ func open(name string, flag int, perm fs.FileMode) (*os.File, error) {
 	return os.NewFile(uintptr(fd), name), nil
 }
 
-// GrowDescriptorTable makes room for n more open files. Otherwise Linux doubles the table of
-// descriptors step by step, and each step stops every open for tens of milliseconds.
+// GrowDescriptorTable enlarges the descriptor table for n more open files. Otherwise Linux doubles
+// the table step by step, and each step blocks every open for tens of milliseconds.
 func GrowDescriptorTable(n int) {
 	f, err := os.Open(os.DevNull)
 	if err != nil {

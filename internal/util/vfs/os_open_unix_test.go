@@ -17,7 +17,7 @@ func TestReadSmallReturnsWholeFileOrNothing(t *testing.T) {
 		if err := os.WriteFile(path, want, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		// Callers take nil for a missing file.
+		// Callers interpret nil as a missing file.
 		if got, ok := ReadSmall(OS(), path); ok != small || ok && (got == nil || !bytes.Equal(got, want)) {
 			t.Errorf("%d bytes: got %d, %v", size, len(got), ok)
 		}

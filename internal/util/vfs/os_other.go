@@ -7,11 +7,11 @@ import (
 	"io/fs"
 )
 
-// Outside Linux, files use only what package os offers. Sync is os.File's, which on macOS is F_FULLFSYNC: a plain fsync
-// there leaves the bytes in the disk's cache.
+// Outside Linux, files use only what package os offers. Sync is that of os.File, which on macOS is
+// F_FULLFSYNC: a plain fsync there leaves the data in the disk's cache.
 //
-// There is no sendfile, no mapping of segments, no preallocation and no sync of a whole file
-// system. The page cache cannot be dropped, so a failed sync calls for a reboot.
+// There is no sendfile, no memory mapping of segments, no preallocation and no sync of a whole file
+// system. The page cache cannot be dropped, so a failed sync requires a reboot.
 
 func (osFS) OpenDisk(name string) (Disk, error) {
 	return nil, &fs.PathError{Op: "syncfs", Path: name, Err: errors.ErrUnsupported}

@@ -21,7 +21,8 @@ func DescriptorLimit() uint64 {
 	return l.Cur
 }
 
-// LockShared takes a shared lock on f until f is closed. It fails at once if there is an exclusive lock.
+// LockShared takes a shared lock on f until f is closed. It fails immediately if there is an
+// exclusive lock.
 func LockShared(f *os.File) error {
 	return ignoringEINTR(func() error { return unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB) })
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // On Windows, kctl only reads log files. A broker renames and removes open files and syncs
-// directories, all of which Windows refuses. Every writer locks its directory first, so Lock
+// directories, none of which Windows allows. Every writer locks its directory first, so Lock
 // returns this error.
 var errReadOnly = errors.New("a data directory cannot be opened on Windows: use WSL or the container image")
 
@@ -32,11 +32,11 @@ func (f *osFile) Map(n int64) (Mapping, error) {
 	return b, nil
 }
 
-// fileCopy stands in for the mapping of a file that does not change.
+// fileCopy is a copy in memory that replaces the mapping of a file which does not change.
 type fileCopy []byte
 
 func (c fileCopy) Bytes() []byte { return c }
 func (fileCopy) Close() error    { return nil }
 
-// Device is not known on Windows.
+// Device returns "", because the file system of a file is not known on Windows.
 func Device(fs.FileInfo) string { return "" }

@@ -7,10 +7,10 @@ import (
 	"slices"
 )
 
-// otherUsersPerm are the permission bits that OS clears on every new file and directory, whatever the
-// caller and the umask allow. Otherwise any local user could read records without a login. The
-// group's permissions stay, because backups and Kubernetes volumes rely on them. Existing files
-// keep their mode.
+// otherUsersPerm holds the permission bits that OS clears on every new file and directory, whatever
+// the caller and the umask allow. Otherwise any local user could read records without
+// authenticating. The group's permissions are kept, because backups and Kubernetes volumes rely on
+// them. Existing files keep their mode.
 const otherUsersPerm fs.FileMode = 0o007
 
 // OthersCanRead reports whether every user of this machine can read a file. With patterns, path is
@@ -38,7 +38,7 @@ func anyReadable(path string, patterns []string) bool {
 	}
 	entries, _ := os.ReadDir(path) // it may be a file, or gone
 	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
-		matches, _ := filepath.Match(patterns[0], e.Name()) // a wrong pattern matches nothing
+		matches, _ := filepath.Match(patterns[0], e.Name()) // a malformed pattern matches nothing
 		return matches && anyReadable(filepath.Join(path, e.Name()), patterns[1:])
 	})
 }

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// New data is closed to other users, and existing files keep their modes.
+// New files give no permissions to other users, and existing files keep their modes.
 func TestNewFilesGiveNoPermissionsToOtherUsers(t *testing.T) {
 	dir := t.TempDir()
 	old := filepath.Join(dir, "old")
@@ -32,11 +32,11 @@ func TestNewFilesGiveNoPermissionsToOtherUsers(t *testing.T) {
 }
 
 func TestOthersCanReadRequiresSearchableDirectories(t *testing.T) {
-	root, err := os.MkdirTemp("/tmp", "modes") // the test's own directory is closed
+	root, err := os.MkdirTemp("/tmp", "modes") // other users cannot enter the test's own directory
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = os.RemoveAll(root) }) // what stays is harmless
+	t.Cleanup(func() { _ = os.RemoveAll(root) }) // leftovers are harmless
 	logs := root + "/logs"
 	path := []string{root, logs, logs + "/t-0", logs + "/t-0/0.log"}
 	if err := errors.Join(os.MkdirAll(path[2], 0o755), os.WriteFile(path[3], nil, 0o644)); err != nil {

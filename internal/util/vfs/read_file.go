@@ -9,7 +9,8 @@ import (
 // SmallReader is an FS with a quick way to read a small file. At startup, a broker reads several
 // such files for each log.
 type SmallReader interface {
-	// ReadSmall returns the file's content. Without ok, the caller must open and read it instead.
+	// ReadSmall returns the file's content. If ok is false, the caller must open and read the file
+	// instead.
 	ReadSmall(name string) (p []byte, ok bool)
 }
 
@@ -21,7 +22,8 @@ func ReadSmall(fsys FS, name string) (p []byte, ok bool) {
 	return nil, false
 }
 
-// ReadFile returns the content of a file of any size. A missing file is no error.
+// ReadFile returns the content of a file of any size. For a missing file, found is false and err is
+// nil.
 func ReadFile(fsys FS, name string) (p []byte, found bool, err error) {
 	if p, ok := ReadSmall(fsys, name); ok {
 		return p, true, nil

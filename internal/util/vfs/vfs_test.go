@@ -55,7 +55,7 @@ func get(t testing.TB, fsys FS, name string) string {
 	return string(b)
 }
 
-// The filesystem in memory does what the real one does, for any sequence of operations.
+// Mem behaves like the real file system for any sequence of operations.
 func TestMemMatchesRealFileSystem(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		root, err := os.MkdirTemp("", "vfs")
@@ -247,7 +247,7 @@ func TestFailedSyncLosesDirtyPages(t *testing.T) {
 	}
 	_, err = file.WriteAt([]byte("kept"), pageSize)
 	must(t, err)
-	must(t, file.Sync()) // says yes, as on Linux
+	must(t, file.Sync()) // succeeds, as on Linux
 	if got := get(t, f, "/a"); got[:4] != "lost" {
 		t.Error("the cache forgot what was written")
 	}

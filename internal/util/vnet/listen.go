@@ -42,7 +42,8 @@ type accepted struct {
 	err  error
 }
 
-// acceptFrom passes errors on too, so the caller of Accept decides whether to pause or to stop.
+// acceptFrom also forwards errors, so that the caller of Accept decides whether to back off or to
+// stop.
 func (m *mergedListener) acceptFrom(l net.Listener) {
 	for {
 		conn, err := l.Accept()

@@ -1,8 +1,8 @@
-// Package vnet is to sockets what package vfs is to files: a test can give a broker a network in
-// memory. The real network hands out its sockets unwrapped, because sendfile and the raw reads need
-// a *net.TCPConn.
+// Package vnet abstracts the network, as package vfs does the file system, so that a test can give
+// a broker an in-memory network. The real network returns its sockets unwrapped, because sendfile
+// and raw reads need a *net.TCPConn.
 //
-// It covers the ports of a broker, its connections to other brokers, and the webhook. Mirrors, the
+// It covers a broker's listeners, its connections to other brokers, and the webhook. Mirrors, the
 // object store and identity providers always use real sockets.
 package vnet
 
@@ -34,9 +34,11 @@ func (*system) ListenPacket(network, addr string) (net.PacketConn, error) {
 	return net.ListenPacket(network, addr)
 }
 
-// SendStateReporter is a connection without a socket, which reports what the kernel would.
+// SendStateReporter is implemented by a connection without a socket, to report the TCP state that
+// the kernel would otherwise provide.
 type SendStateReporter interface {
-	// SendState returns how many bytes the peer has acknowledged, whether more await that, and
-	// whether the peer has closed the connection. It fails once this side is closed.
+	// SendState returns how many bytes the peer has acknowledged, whether more bytes are waiting
+	// for an acknowledgement, and whether the peer has closed the connection. It fails once this
+	// side is closed.
 	SendState() (acked uint64, waiting, ended bool, err error)
 }

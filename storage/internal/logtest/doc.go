@@ -1,3 +1,3 @@
-// Package logtest fills, reads and damages a commitlog.Log in tests. Its functions are generic because the tests of commitlog
-// use it too, so that it cannot import that package.
+// Package logtest fills, reads and corrupts a commitlog.Log in tests. It cannot import commitlog,
+// whose own tests use it, so its functions are generic.
 package logtest

@@ -32,7 +32,7 @@ func ReadFile(t testing.TB, fs vfs.FS, name string) []byte {
 	return p
 }
 
-// WriteFile replaces a file, synced.
+// WriteFile replaces a file in the partition's directory and syncs it.
 func WriteFile(t testing.TB, fs vfs.FS, name string, p []byte) {
 	t.Helper()
 	if err := vfs.WriteSynced(fs, fixture.Dir+"/"+name, p); err != nil {

@@ -37,7 +37,7 @@ type slice[S any] interface {
 	Release()
 }
 
-// ReadAll reads [from, end) and returns the batches, checked.
+// ReadAll reads [from, end) and returns the batches, with their checksums verified.
 func ReadAll[O readOptions[R], S any, P slice[S], R any](
 	t testing.TB, l Reader[O, S], from int64,
 ) []batch.Batch {
@@ -102,8 +102,8 @@ type Record struct {
 
 func (s Record) String() string { return fmt.Sprintf("%d:%s=%s", s.Offset, s.Key, s.Value) }
 
-// Consume reads the log as a client at read_committed does: it leaves out control batches, and batches of a producer
-// while one of its transactions on the list is open.
+// Consume reads the log as a read_committed consumer does: it skips control batches and the batches
+// of aborted transactions.
 func Consume[O readOptions[R], S any, P slice[S], R any](l Reader[O, S], from int64) ([]Record, error) {
 	var out []Record
 	for {
@@ -126,7 +126,7 @@ func Consume[O readOptions[R], S any, P slice[S], R any](l Reader[O, S], from in
 			return nil, err
 		}
 		if len(p) == 0 {
-			from = stable // what was below was compacted away; what superseded it may lie after
+			from = stable // compaction removed these records; those that superseded them may lie later
 			continue
 		}
 		if out, from, err = consumeBytes(out, p, from, aborted); err != nil {

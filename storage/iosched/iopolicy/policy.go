@@ -1,16 +1,18 @@
-// Package iopolicy decides when background work may use a disk, and with how many bytes. It is pure;
-// package iosched does the waiting and the I/O.
+// Package iopolicy decides when background work may use a disk, and with how many bytes. It
+// performs no I/O; package iosched does the waiting and the I/O. Background work runs in steps, and
+// each step needs a Grant from the Disk.
 //
-// A disk serves requests roughly in their order of arrival, so a request can go first only if few
-// others are there. These rules see to that:
+// A disk serves requests roughly in arrival order, so a request is served quickly only if few
+// others are queued. These rules ensure that:
 //
-//  1. Each class of work has at most a window of bytes in flight, which is a few milliseconds of
-//     the disk's time. It is much larger while no client waits for the disk.
-//  2. No turn begins while a client waits for the disk, but for at most an eighth of the time.
-//  3. While the syncs are behind, each other class works for only a quarter of the time.
-//  4. No class waits for another one to finish, so each has a share however busy the others are.
-//  5. While a client waits for a large sync, the syncs have a larger window and are exempt from
-//     rule 2, because the disk's throughput limits that client.
+//  1. Each class of work has at most one window of bytes in flight, which corresponds to a few
+//     milliseconds of disk time. The window is much larger while no client waits for the disk.
+//  2. No step begins while a client waits for the disk, but background work yields in this way for
+//     at most an eighth of the time.
+//  3. While syncs are behind, each other class works for only a quarter of the time.
+//  4. No class waits for another one to finish, so each gets a share however busy the others are.
+//  5. While a client waits for a large sync, syncs have a larger window and are exempt from rule 2,
+//     because that client is limited by the disk's throughput.
 package iopolicy
 
 import "time"
@@ -21,9 +23,9 @@ type Class int
 const (
 	// Sync makes appended records durable.
 	Sync Class = iota
-	// ColdRead reads old records for a consumer or a follower.
+	// ColdRead reads old records from the disk for a consumer or a follower.
 	ColdRead
-	// Maintenance is compaction, scrubbing, uploads and copies of logs.
+	// Maintenance covers compaction, scrubbing, uploads and the copying of logs.
 	Maintenance
 	// NumClasses is the number of classes.
 	NumClasses
@@ -35,32 +37,33 @@ const (
 	quietFactor = 8
 	// The window of the syncs is awaitedFactor times as large while a client waits for one of them.
 	awaitedFactor = 4
-	// Background work yields to clients for one part in yieldShare of the time, and saves up at most
-	// maxYield of that.
+	// Background work yields to clients for at most 1/yieldShare of the time. Unused yield time
+	// accumulates up to maxYield.
 	yieldShare = 8
 	maxYield   = 40 * time.Millisecond
-	// maxLinger is how long the disk stays free for a client's next request. A transaction or a
-	// new topic needs several in a row.
+	// maxLinger is the longest time for which the disk is kept free for a client's next request. A
+	// transaction or a topic creation needs several requests in a row.
 	maxLinger = 3 * time.Millisecond
-	// The syncs are behind when they have had no pause of syncIdleGap for behindAfter.
+	// Syncs are behind when they have run for behindAfter without an idle period of syncIdleGap.
 	behindAfter = 500 * time.Millisecond
 	syncIdleGap = 50 * time.Millisecond
-	// Another class then rests backoffFactor times as long as its turn took, at most maxBackoff.
+	// While syncs are behind, any other class waits after each step for backoffFactor times the
+	// step's duration, but at most maxBackoff.
 	backoffFactor = 3
 	maxBackoff    = 100 * time.Millisecond
 )
 
-// Request asks for a turn.
+// Request asks for permission to run one step of background I/O.
 type Request struct {
 	Class Class
-	Bytes int64 // the turn may get fewer
+	Bytes int64 // the grant may be smaller
 }
 
-// Grant is a granted Request.
+// Grant is the permission to run one step of background I/O, in response to a Request.
 type Grant struct {
 	Request
 	began    time.Time
-	inFlight int64 // of its class when it began, with its own
+	inFlight int64 // bytes of its class in flight when it began, including its own
 	probe    bool
 }
 
@@ -71,13 +74,13 @@ type Disk struct {
 	probing     [NumClasses]bool
 	backoffEnds [NumClasses]time.Time
 
-	syncsBegan, syncEnded time.Time // of the syncs without a pause, and of their last turn
+	syncsBegan, syncEnded time.Time // start of the current run of syncs, and end of their last step
 	awaitedSyncs          int       // how many large syncs have a waiting client
 
-	clients    int       // how many are waiting for the disk
-	lingerEnds time.Time // of the last client
-	yielding   time.Time // since when a turn waits for clients; zero if none does
-	yieldPaid  time.Time // when the yields so far will be one part in yieldShare of the time
+	clients    int       // the number of clients that are waiting for the disk
+	lingerEnds time.Time // when the linger time of the last client ends
+	yielding   time.Time // when a request began to yield to clients; zero if none is yielding
+	yieldPaid  time.Time // when the yields so far will amount to 1/yieldShare of the elapsed time
 }
 
 // New returns an idle disk. A write keeps a processor busy, so each class runs at most the given
@@ -87,19 +90,19 @@ func New(processors int) Disk {
 	return Disk{windows: [NumClasses]window{w, w, w}}
 }
 
-// BeginClientIO notes that a client waits for the disk, until EndClientIO.
+// BeginClientIO records that a client is waiting for the disk, until EndClientIO.
 func (d *Disk) BeginClientIO() { d.clients++ }
 
-// EndClientIO notes the end of a client's wait.
+// EndClientIO records the end of a client's wait.
 func (d *Disk) EndClientIO(began, now time.Time) {
 	d.clients--
 	d.lingerEnds = now.Add(min(now.Sub(began), maxLinger))
 }
 
-// BeginAwaitedSync notes that a client waits for a large sync, until EndAwaitedSync.
+// BeginAwaitedSync records that a client is waiting for a large sync, until EndAwaitedSync.
 func (d *Disk) BeginAwaitedSync() { d.awaitedSyncs++ }
 
-// EndAwaitedSync notes the end of that wait.
+// EndAwaitedSync records the end of a client's wait for a large sync.
 func (d *Disk) EndAwaitedSync() { d.awaitedSyncs-- }
 
 func (d *Disk) awaited(c Class) bool { return c == Sync && d.awaitedSyncs > 0 }
@@ -112,16 +115,16 @@ func (d *Disk) syncing(now time.Time) bool {
 	return d.inFlight[Sync] > 0 || now.Sub(d.syncEnded) < syncIdleGap
 }
 
-// SyncsBehind reports whether the syncs need all of the disk's time.
+// SyncsBehind reports whether syncs are using all of the disk's time.
 func (d *Disk) SyncsBehind(now time.Time) bool {
 	return d.syncing(now) && now.Sub(d.syncsBegan) >= behindAfter
 }
 
-// Contended reports whether a read could delay something more urgent. If not, it needs no turn.
+// Contended reports whether a read could delay more urgent I/O. If not, the read needs no grant.
 func (d *Disk) Contended(now time.Time) bool { return !d.quiet(now) || d.SyncsBehind(now) }
 
-// Begin grants a turn to the oldest request of a class. If ok is false, ask again after End or
-// EndClientIO, and after the time retry unless that is 0.
+// Begin tries to grant r, which must be the oldest request of its class. If ok is false, the caller
+// must try again after End or EndClientIO, and also after the delay retry unless that is 0.
 func (d *Disk) Begin(r Request, now time.Time) (t Grant, retry time.Duration, ok bool) {
 	t, ok = d.fit(r, now)
 	if !ok {
@@ -142,7 +145,7 @@ func (d *Disk) Begin(r Request, now time.Time) (t Grant, retry time.Duration, ok
 	return t, 0, true
 }
 
-// fit sizes a turn, and reports whether its class has room for it.
+// fit computes the size of a grant, and reports whether it fits into the window of its class.
 func (d *Disk) fit(r Request, now time.Time) (Grant, bool) {
 	w, others := &d.windows[r.Class], d.inFlight[r.Class]
 	room := w.bytes
@@ -151,8 +154,9 @@ func (d *Disk) fit(r Request, now time.Time) (Grant, bool) {
 	} else if d.awaited(r.Class) {
 		room *= awaitedFactor
 	}
-	// Only the syncs take the other classes' queues for the disk's latency. So their window grows,
-	// and those of the others shrink. If all did, each would drive up the others without end.
+	// Only syncs may probe while other classes have I/O in flight, and so count that I/O as disk
+	// latency. As a result, the window of syncs grows and the other windows shrink. If all classes
+	// did this, they would inflate each other's windows without limit.
 	mayProbe := r.Class == Sync || d.inFlight[Sync]+d.inFlight[ColdRead]+d.inFlight[Maintenance] == others
 	t := Grant{Request: r, began: now, probe: mayProbe && w.probeDue(now)}
 	step := room / 2
@@ -164,13 +168,14 @@ func (d *Disk) fit(r Request, now time.Time) (Grant, bool) {
 	t.Bytes = min(r.Bytes, max(MinStep, step-step%MinStep), MaxStep)
 	t.inFlight = others + t.Bytes
 	single := t.probe || d.probing[r.Class] || r.Class != Sync && d.SyncsBehind(now)
-	// Half a step more is let in, or each shrinking of the window would leave only one in flight.
+	// Allow an extra half step, because otherwise any shrinking of the window would leave only one
+	// step in flight.
 	return t, others == 0 || !single && t.inFlight <= min(room+t.Bytes/2, w.maxBytes/2)
 }
 
-// yield returns how long a turn that could begin must wait for clients.
+// yield returns how long a step that could otherwise begin must wait for clients.
 func (d *Disk) yield(now time.Time) time.Duration {
-	least := maxYield / 4 // a shorter yield would cost the disk's time and not see a client through
+	least := maxYield / 4 // a shorter yield would waste disk time without letting a client finish
 	if !d.yielding.IsZero() {
 		d.yieldPaid, least = d.yieldPaid.Add(yieldShare*min(now.Sub(d.yielding), maxYield)), 0
 	}
@@ -189,7 +194,7 @@ func (d *Disk) yield(now time.Time) time.Duration {
 	return left
 }
 
-// RecordTransfer notes that the disk has read or written the bytes of a turn.
+// RecordTransfer records that the disk has read or written the bytes of a grant.
 func (d *Disk) RecordTransfer(t Grant, now time.Time) {
 	if t.probe {
 		d.windows[t.Class].recordProbe(now.Sub(t.began), now)
@@ -198,7 +203,7 @@ func (d *Disk) RecordTransfer(t Grant, now time.Time) {
 	}
 }
 
-// End ends a turn.
+// End releases a grant whose step has finished.
 func (d *Disk) End(t Grant, now time.Time) {
 	d.inFlight[t.Class] -= t.Bytes
 	if t.Class == Sync {

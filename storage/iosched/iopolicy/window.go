@@ -12,22 +12,23 @@ const (
 	MaxStep = 8 << 20
 
 	firstWindow = 1 << 20
-	// delayBudget is the time that background steps may add to another request, beyond what it takes
-	// to keep the disk busy.
+	// delayBudget is the latency that background steps may add to another request, beyond what is
+	// needed to keep the disk busy.
 	delayBudget = 5 * time.Millisecond
-	// A probe lets the disk idle, so the next comes after probeTargets times the target time, and
-	// after at least probeSteps.
+	// A probe leaves the disk partly idle, so probes are at least probeTargets times the target
+	// duration and probeSteps steps apart.
 	probeTargets, probeSteps = 40, 4
-	// A step that ends sooner than this has not reached the disk: the kernel had done its work before.
+	// A step that finishes faster than this did not reach the disk, because the kernel had already
+	// done its I/O.
 	shortestStep = 20 * time.Microsecond
 )
 
-// window is how many bytes a disk can have in flight and still answer soon. It grows while steps
-// take less than a target time, and shrinks while they take more.
+// window is the number of bytes that a disk can have in flight while still responding quickly. It
+// grows while steps take less than a target duration, and shrinks while they take longer.
 //
-// A fixed target would starve the syncs on a disk that is far away, or that another program keeps
-// busy: every step is slow there, however small. So the target includes twice the disk's latency,
-// which is the time of a probe: a step of MinStep bytes that runs alone.
+// A fixed target would starve syncs on a high-latency disk, or on one that another program keeps
+// busy, because every step is slow there, however small. The target therefore includes twice the
+// disk's latency. That latency is measured by a probe: a step of MinStep bytes that runs alone.
 type window struct {
 	bytes, maxBytes int64
 	probes          [4]time.Duration // the newest first
@@ -35,11 +36,12 @@ type window struct {
 	untilProbe      int
 }
 
-// target goes by the fastest recent probe, because any one may have waited for a processor.
+// target returns the target duration of a step. It uses the fastest recent probe, because any
+// single probe may have waited for a processor.
 func (w *window) target() time.Duration { return 2*slices.Min(w.probes[:]) + delayBudget }
 
-// isLowLatency reports whether the disk answers so soon that it hardly idles between two steps. One large
-// step then takes less processor time than two small ones side by side.
+// isLowLatency reports whether the disk responds so quickly that it hardly idles between two steps.
+// One large step then uses less processor time than two small concurrent ones.
 func (w *window) isLowLatency() bool {
 	latency := slices.Min(w.probes[:])
 	return latency > 0 && 8*latency <= w.target()
@@ -60,10 +62,11 @@ func (w *window) recordProbe(took time.Duration, now time.Time) {
 	w.probes[0] = took
 }
 
-// observe takes the time of a step that began with the given bytes in flight, its own included.
+// observe adjusts the window to the duration of a step that began with inFlight bytes in flight,
+// including its own.
 func (w *window) observe(inFlight int64, took time.Duration) {
 	w.untilProbe = max(0, w.untilProbe-1)
-	if took < shortestStep || inFlight < w.bytes/4 { // it says nothing about a full window
+	if took < shortestStep || inFlight < w.bytes/4 { // this step reveals nothing about a full window
 		return
 	}
 	fitting := int64(float64(inFlight) * float64(w.target()) / float64(took))

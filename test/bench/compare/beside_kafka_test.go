@@ -29,7 +29,7 @@ var (
 	earlierRounds = flag.Int("earlier-rounds", 99, "in how many of the last rounds it takes part")
 )
 
-// sample is what a run has measured, by the names of the gauges.
+// sample holds the measurements of one run, by gauge name.
 type sample map[string]float64
 
 // workload is one kind of run.
@@ -55,7 +55,8 @@ var (
 		{block: "everyday", workloads: everydayWorkloads, warmUps: 1},
 		{block: "slow", workloads: slowWorkloads("", 0.2, 2.5)},
 	}
-	// Three Kafka brokers lack CPU time on a small machine, so these ratios would mislead a reader.
+	// Three Kafka brokers do not get enough CPU time on a small machine, so these ratios would
+	// mislead a reader.
 	partsOfThree = []part{
 		{block: "replicated", workloads: replicatedWorkloads, warmUps: 7, logOnly: true},
 		{block: "slow-three", workloads: slowWorkloads("three brokers: ", 0.3, 1.8), logOnly: true},
@@ -159,8 +160,8 @@ func warmUpKafka(t *testing.T, kafka target, all []workload, times int) {
 	}
 }
 
-// inRounds runs each workload on all sides in turn. Who follows whom changes by round, because a
-// run finds the memory that the one before has freed.
+// inRounds runs each workload on all sides in turn. The order changes from round to round, because
+// a run benefits from the memory that the previous one has freed.
 func (c comparison) inRounds(t *testing.T, rounds int, all []workload, run func(w workload, side int) sample) []result {
 	syscall.Sync()
 	samples := make([][3][]sample, len(all))
@@ -206,7 +207,7 @@ func valuesOf(samples []sample, g gauge) (values []float64) {
 	return values
 }
 
-// conclude judges the results, and writes their table.
+// conclude checks the results, and writes their table.
 func (c comparison) conclude(t *testing.T, block string, results []result) {
 	c.checkResults(t, results)
 	table := perfpage.Markdown(resultsTable(results, c.names[sideOurs], c.names[sideBaseline]))
@@ -256,7 +257,7 @@ func footer(t *testing.T, rounds int) string {
 	return fmt.Sprintf("\nRounds: %d. Date: %s. Processor: %s.\n", rounds, time.Now().UTC().Format(time.DateOnly), processor(t))
 }
 
-// publish writes a block, if there is a page.
+// publish writes a block into the performance page, if a page was specified.
 func publish(t testing.TB, name, text string) {
 	if *pagePath == "" {
 		return

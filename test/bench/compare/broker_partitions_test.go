@@ -16,7 +16,7 @@ import (
 
 var partitionCount = flag.Int("partitions", 10_000, "partitions of TestManyPartitionsOnOneBroker, in thousands")
 
-// largeBroker is one broker with many topics of partitionsPerTopic partitions.
+// largeBroker is one broker with many topics of partitionsPerTopic partitions each.
 type largeBroker struct {
 	*proc.Broker
 	t      *testing.T
@@ -43,7 +43,7 @@ func TestManyPartitionsOnOneBroker(t *testing.T) {
 		must(t, err)
 	}
 	c.write()
-	time.Sleep(2 * time.Second) // each look at the metrics would count as CPU
+	time.Sleep(2 * time.Second) // each metrics scrape would count as CPU time
 	await(t, "all is synced", func() bool { return c.Metric("karst_storage_unsynced_age_seconds") == 0 })
 	f.add(what+"CPU to create one, write a record and sync it",
 		millis(pid.cpu(t)-cpu)/float64(n), "ms").atMost(0.5)
@@ -54,7 +54,8 @@ func TestManyPartitionsOnOneBroker(t *testing.T) {
 	f.add(what+"restart after kill -9, with an unsynced record in each", c.restart(), "ms").atMost(1000)
 }
 
-// restart kills the broker, and returns the milliseconds from its start until all is written.
+// restart kills the broker, and returns the milliseconds from its restart until every partition has
+// accepted a write.
 func (c *largeBroker) restart() float64 {
 	c.Kill()
 	began := time.Now()

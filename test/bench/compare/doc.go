@@ -1,6 +1,6 @@
-// Package compare measures Karst beside other programs in one run. Its tests need the build tag
-// compare and a quiet machine: see make compare.
+// Package compare benchmarks Karst against other programs, such as Apache Kafka, in the same run.
+// Its tests need the build tag compare and an idle machine; see make compare.
 //
-// Tests run in the order of their files' names. Those that time new partitions come before those
-// that delete many, after which ext4 creates files slowly.
+// Tests run in the order of their file names. Those that time the creation of partitions come
+// before those that delete many, because ext4 creates files slowly after that.
 package compare

@@ -52,7 +52,7 @@ func clickEvents(n int) (lines [][]byte) {
 	return lines
 }
 
-// kcat returns a command of that client of librdkafka. With the file of an authority it uses TLS.
+// kcat returns a command that runs kcat, a librdkafka client. It uses TLS if a CA file is given.
 func (c target) kcat(ca, format string, args ...any) *exec.Cmd {
 	flags := []string{"-b", c.addr}
 	if ca != "" {
@@ -129,7 +129,8 @@ func (e everyday) singleRecords(t *testing.T, c target, topic string) sample {
 	})
 }
 
-// compact has ten records of each key, and ends when the log has less than a third of its size.
+// compact uses a log with ten records per key, and ends when the log has shrunk to less than a
+// third of its size.
 func (e everyday) compact(t *testing.T, c target, topic string) sample {
 	e.fill(t, c, topic, "lz4", "")
 	e.fill(t, c, topic, "lz4", "")

@@ -37,7 +37,8 @@ var (
 	}
 )
 
-// spans returns the flags of kctl bench for a run. One that fills no cache needs little lead-in.
+// spans returns the duration flags of kctl bench for a run. A run that fills no cache needs little
+// warm-up.
 func spans(fillsCache bool) string {
 	leadIn := *benchLeadIn
 	if !fillsCache {
@@ -99,7 +100,7 @@ func benched(name string, partitions int, args string, gauges ...gauge) workload
 	})}
 }
 
-// bench runs kctl bench, and adds the peak memory of the first broker to its figures.
+// bench runs kctl bench, and adds the peak memory of the first broker to its results.
 func (c target) bench(t *testing.T, topic, args string) sample {
 	for _, p := range c.processes {
 		args += fmt.Sprint(" --broker-cpu ", p)

@@ -3,7 +3,8 @@ package compare
 import "github.com/karstlog/karst/test/internal/perfpage"
 
 // headlineRows are the rows of the table of pairings that the README repeats, in plainer words.
-// It omits results with three brokers, because three JVMs lack CPU time on the test machine.
+// They omit results with three brokers, because three JVMs do not get enough CPU time on the test
+// machine.
 var headlineRows = []struct{ label, workload, metric string }{
 	{"1 KiB records produced per second", pairedLargeRecords, "records/s"},
 	{"Broker CPU time per GiB under that load", pairedLargeRecords, "CPU per GiB"},

@@ -39,7 +39,7 @@ type httpCall struct {
 	frame, separator  string // around and between the records
 	record            string // a format for the key and the value
 	binary            bool
-	written           string // the answer has it once for each record that is written
+	written           string // appears in the response once per record written
 }
 
 // httpCalls returns Karst's own call, and then those of the REST Proxy.

@@ -21,7 +21,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// createTopics returns when every partition has answered.
+// createTopics returns when every partition has responded.
 func createTopics(t testing.TB, c *kgo.Client, partitions int32, names ...string) {
 	admin := kadm.NewClient(c)
 	admin.SetTimeoutMillis(120_000)
@@ -35,7 +35,7 @@ func createTopics(t testing.TB, c *kgo.Client, partitions int32, names ...string
 	})
 }
 
-// ends returns the sum of the topics' high watermarks, and how many partitions have answered.
+// ends returns the sum of the topics' high watermarks, and how many partitions have responded.
 func ends(t testing.TB, c *kgo.Client, topics ...string) (sum int64, responded int) {
 	listed, _ := kadm.NewClient(c).ListEndOffsets(t.Context(), topics...) // callers wait for the count
 	listed.Each(func(o kadm.ListedOffset) {
@@ -108,8 +108,9 @@ func produce(ctx context.Context, c *kgo.Client, req *kmsg.ProduceRequest) error
 	return nil
 }
 
-// lag writes 10,000 records of 200 bytes a second to the source. It returns the median and the 99th
-// percentile of the time from a producer's call to a consumer of the copy, after a warm-up.
+// lag writes 10,000 records of 200 bytes per second to the source. It returns the median and the
+// 99th percentile of the time from a producer's call to a consumer of the mirror topic, after a
+// warm-up.
 func lag(t testing.TB, from, to, topic string, span time.Duration) (p50, p99 time.Duration) {
 	const perSecond, warmUp = 10_000, 2 * time.Second
 	syscall.Sync() // the backlog's writes are not part of this

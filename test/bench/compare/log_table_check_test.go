@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// fakeTB is a test whose end, log and failures can be looked at.
+// fakeTB is a testing.TB whose cleanup, log and failures can be inspected.
 type fakeTB struct {
 	testing.TB
 	end    func()

@@ -11,14 +11,14 @@ import (
 	"github.com/karstlog/karst/test/internal/perfpage"
 )
 
-// metricTable is a table for the log.
+// metricTable is a table of measurements for the test log.
 type metricTable struct {
-	baseline string // heads the column of what beside is given
+	baseline string // heading of the column for the second value of addPair
 	rows     []*metricRow
 }
 
-// newMetricTable returns a table that is logged when the test ends. A missed goal is marked there, and
-// fails no test. Its methods are for one goroutine.
+// newMetricTable returns a table that is logged when the test ends. A missed goal is marked in the
+// table, and fails no test. The table is not safe for concurrent use.
 func newMetricTable(t testing.TB, name string) *metricTable {
 	f := &metricTable{baseline: "Kafka"}
 	t.Cleanup(func() {
@@ -34,7 +34,7 @@ func newMetricTable(t testing.TB, name string) *metricTable {
 	return f
 }
 
-// metricRow is a row.
+// metricRow is a row of a metricTable.
 type metricRow struct {
 	what, unit   string
 	ours, theirs float64
@@ -43,13 +43,14 @@ type metricRow struct {
 	missed       bool
 }
 
-// add adds a figure of Karst alone. The unit may be empty.
+// add adds a metric that was measured only for Karst. The unit may be empty.
 func (f *metricTable) add(what string, value float64, unit string) *metricRow {
 	f.rows = append(f.rows, &metricRow{what: what, unit: unit, ours: value})
 	return f.rows[len(f.rows)-1]
 }
 
-// addPair adds a figure of Karst and of the rival. Its goal is one for the ratio ours/theirs.
+// addPair adds a metric that was measured for Karst and for the baseline. Its goal applies to the
+// ratio ours/theirs.
 func (f *metricTable) addPair(what string, ours, theirs float64, unit string) *metricRow {
 	r := f.add(what, ours, unit)
 	r.theirs, r.hasBaseline = theirs, true
@@ -64,7 +65,7 @@ func (r *metricRow) atLeast(goal float64) *metricRow {
 	return r.setGoal(goalText("≥", goal, r.goalUnit()), r.goalValue() >= goal)
 }
 
-// oursAtMost is a goal for Karst's own figure in a row with a rival.
+// oursAtMost sets a goal for Karst's absolute value in a row that has a baseline.
 func (r *metricRow) oursAtMost(goal float64) *metricRow {
 	return r.setGoal(goalText("≤", goal, r.unit), r.ours <= goal)
 }

@@ -21,7 +21,7 @@ var (
 
 const bulkPartitions, livePartitions = 12, 6
 
-// cost is what one copy of the backlog took, and the lag afterwards.
+// cost is the cost of mirroring the backlog once, and the lag afterwards.
 type cost struct {
 	seconds, cpuSeconds, peakMiB float64
 	p50, p99                     time.Duration
@@ -32,9 +32,9 @@ func (c cost) String() string {
 		c.p50.Round(100*time.Microsecond), c.p99.Round(100*time.Microsecond))
 }
 
-// Both copy from the same Kafka into a new Karst broker. The figures favour MirrorMaker 2: its time
-// and CPU count from the first copied record, without its start, and without the broker that it
-// writes to. Karst's count from the command on, and are those of the whole broker.
+// Both mirror the same Kafka cluster into a new Karst broker. The measurements favour MirrorMaker
+// 2: its time and CPU are counted from the first mirrored record, excluding its startup and the
+// destination broker. Karst's are counted from the command, and cover the whole broker.
 func TestMirrorComparedWithMirrorMaker(t *testing.T) {
 	f, kafka := newMetricTable(t, "mirror"), startKafka(t)
 	f.baseline = "MirrorMaker 2"
@@ -82,7 +82,7 @@ func catchUp(t *testing.T, addr string, copier process, records int64, begin fun
 	begin()
 	var peak float64
 	await(t, "the backlog is copied", func() bool {
-		time.Sleep(time.Since(began) / 50) // asking costs CPU too
+		time.Sleep(time.Since(began) / 50) // polling costs CPU too
 		peak = max(peak, copier.residentMiB(t))
 		copied, _ := ends(t, target, "bulk")
 		return copied >= records
@@ -107,7 +107,7 @@ func spread(t *testing.T, addr string, source *kgo.Client, partitions int) (topi
 	return topics
 }
 
-// mirrorAll returns a new broker that has copied the one record of each partition.
+// mirrorAll returns a new broker that has mirrored the single record of each partition.
 func mirrorAll(t *testing.T, from string, topics []string) karst {
 	k := startKarst(t)
 	k.MustKctl("mirror", "create", "old", "--from", from, "--topics", "many-.*")
@@ -131,8 +131,8 @@ func timeCutOver(t *testing.T, f *metricTable, kafka string, source *kgo.Client)
 	}
 }
 
-// The source is Karst, because Kafka takes minutes to create as many partitions. The figure is that
-// of the whole copying broker, which is also the controller that polls the source.
+// The source is Karst, because Kafka takes minutes to create so many partitions. The measurement
+// covers the whole destination broker, which is also the controller that polls the source.
 func TestIdleMirror(t *testing.T) {
 	f, from := newMetricTable(t, "idle-mirror"), startKarst(t)
 	k := mirrorAll(t, from.addr, spread(t, from.addr, connect(t, from.addr), *idle))

@@ -77,7 +77,7 @@ func (z *zones) separate(t *testing.T, roundTrip time.Duration) {
 	}
 }
 
-// take returns the places of a cluster's brokers.
+// take returns the network locations of a cluster's brokers.
 func (n *lan) take(t *testing.T, brokers int) (hosts []proc.Options) {
 	for i := range brokers {
 		hosts = append(hosts, n.host(t, i))

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// A pairing says which of the two programs sync a write before they acknowledge it.
+// A pairing specifies which of the two programs sync a write before they acknowledge it.
 const (
 	bothDefaults = "both defaults" // only Karst does
 	bothSync     = "both sync"

@@ -38,9 +38,9 @@ var (
 	replayClient = flag.Bool("replay-client", false, "replay with franz-go, which decodes every record")
 )
 
-// A consumer reads old records from the disk as fast as it can, while another stays at the tail of
-// a second topic. The first stands for a program on another machine: it runs in a process of its
-// own, only on idle processors.
+// One consumer reads old records from the disk as fast as it can, while another stays at the tail
+// of a second topic. The first represents a program on another machine, so it runs in its own
+// process, and only on idle processors.
 func TestTailLatencyDuringAReplay(t *testing.T) {
 	if addr := os.Getenv("KARST_REPLAY_FROM"); addr != "" {
 		if *replayClient {
@@ -93,7 +93,7 @@ func TestTailLatencyDuringAReplay(t *testing.T) {
 }
 
 // replay fetches a whole topic, 1 MiB of each partition at a time, and looks only at the headers.
-// It reads in small pieces into one buffer, because a kernel may not interrupt a long system call.
+// It reads in small chunks into one buffer, because the kernel may not preempt a long system call.
 func replay(t *testing.T, addr, topic string, partitions int32) {
 	conn, err := net.Dial("tcp", addr)
 	must(t, err)

@@ -123,7 +123,7 @@ func TestBulletFitsThePage(t *testing.T) {
 	}
 }
 
-// A block without a test would keep its figures for ever.
+// A block that no test updates would keep its old values indefinitely.
 func TestPageHasNoBlockWithoutATest(t *testing.T) {
 	names := func(pattern string, files ...string) (found []string) {
 		for _, file := range files {

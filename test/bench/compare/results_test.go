@@ -7,19 +7,20 @@ import (
 	"strings"
 )
 
-// gauge is a figure of a workload, and its goal.
+// gauge is one metric of a workload, and its goal.
 type gauge struct {
 	name, unit  string
-	goal        float64 // for the ratio to the rival; 0: none
+	goal        float64 // for the ratio to the baseline; 0: none
 	oursAtMost  float64 // 0: no such goal
 	oursAtLeast float64 // 0: no such goal
-	within      float64 // at most this much above the rival; 0: no such goal
+	within      float64 // at most this much above the baseline; 0: no such goal
 }
 
-// isCost reports whether less of a figure is better. That holds for all but rates.
+// isCost reports whether lower values of a metric are better. That holds for all metrics except
+// rates.
 func isCost(metricName string) bool { return !strings.HasSuffix(metricName, "/s") }
 
-// result is a gauge in each round. A run that did not take place is NaN.
+// result holds a gauge's value in each round. The value of a run that did not take place is NaN.
 type result struct {
 	workload string
 	gauge
@@ -67,7 +68,7 @@ func (r result) evaluate() metricRow {
 	return f
 }
 
-// noiseRounds is how many rounds it takes to know the noise.
+// noiseRounds is the number of rounds needed to estimate the noise.
 const noiseRounds = 3
 
 // regressed reports whether the median is worse than the earlier binary's by more than 5 %, and by
@@ -98,8 +99,8 @@ func resultsTable(results []result, ours, baseline string) [][]string {
 	return lines
 }
 
-// tableWithGoals is the table for the log. It adds the goals, and the earlier binary if that has a
-// name.
+// tableWithGoals returns the table for the log. It adds the goals, and the earlier binary if that
+// has a name.
 func tableWithGoals(results []result, ours, baseline, earlier string) [][]string {
 	lines := resultsTable(results, ours, baseline)
 	add := func(line int, goal, before string) {

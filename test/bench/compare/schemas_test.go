@@ -167,7 +167,7 @@ func TestOverheadOfSchemaIDValidation(t *testing.T) {
 			senders.Wait()
 			return time.Since(began).Seconds()
 		}
-		// The order is drawn, because a fixed one can keep step with the broker's syncs.
+		// The order is random, because a fixed one can fall into step with the broker's syncs.
 		order, losses := []string{"plain", "plain", "checked", "checked"}, []float64(nil)
 		for range 201 {
 			r.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })

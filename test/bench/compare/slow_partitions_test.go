@@ -28,7 +28,7 @@ func slowName() string {
 		thousands(slowRate), thousands(int64(*slowPartitions)))
 }
 
-// slowWorkloads measures all rounds of a program in one run. Both programs put off most of their
+// slowWorkloads measures all rounds of a program in one run. Both programs defer most of their disk
 // writes for half a minute, so a short run would leave those to the next program's round.
 func slowWorkloads(prefix string, cpuGoal, bytesGoal float64) func(*testing.T) []workload {
 	return func(t *testing.T) []workload {

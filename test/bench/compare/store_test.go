@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// The goals of tiering and backup that Karst is measured against alone.
+// These are the goals for tiering and backups that apply to Karst alone, without a baseline.
 
 var (
 	distantMiB    = flag.Int64("distant", 384, "MiB in a store that answers after 30 ms")
@@ -51,8 +51,8 @@ func TestTieringWithAHighLatencyStore(t *testing.T) {
 	f.add("one reader of one partition, from an object store with 30 ms of latency", rate, "MB/s").atLeast(100)
 }
 
-// The producer writes 32 MB/s, so a piece is uploaded every two seconds. Spans with and without
-// uploads alternate. The store shares the broker's disk.
+// The producer writes 32 MB/s, so a data object is uploaded every two seconds. Periods with and
+// without uploads alternate. The store shares the broker's disk.
 func TestProduceLatencyDuringTiering(t *testing.T) {
 	f := newMetricTable(t, "uploads")
 	f.baseline = "without uploads"
@@ -76,7 +76,8 @@ func TestProduceLatencyDuringTiering(t *testing.T) {
 	}
 }
 
-// produceSteadily sends 32 KB every millisecond, whether or not the last record is answered.
+// produceSteadily sends 32 KB every millisecond, whether or not the previous record has been
+// acknowledged.
 func produceSteadily(t *testing.T, c *kgo.Client, topic string, span time.Duration) []time.Duration {
 	value := make([]byte, 32_000)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(value) // never fails

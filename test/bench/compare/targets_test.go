@@ -25,7 +25,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// target is a running cluster that workloads are aimed at.
+// target is a running cluster on which workloads run.
 type target struct {
 	addr, tlsAddr string
 	deployment    // without a lan: loopback
@@ -36,7 +36,7 @@ type target struct {
 	replicas      []int32 // of every new partition; nil: the cluster chooses
 }
 
-// deployment says where and how a cluster runs.
+// deployment describes where and how a cluster runs.
 type deployment struct {
 	lan      *lan
 	zones    bool // each broker has a rack of its own, and a write needs two replicas
@@ -83,15 +83,16 @@ func (c target) setSyncing(t *testing.T, syncs bool) {
 	must(t, altered[0].Err)
 }
 
-// targetSettings are all that both programs do not run with as shipped: deleted topics leave the
-// disk before the next run, and a compaction begins at once.
+// targetSettings are the only settings that both programs change from their defaults: deleted
+// topics are removed from the disk before the next run, and compaction begins immediately.
 var targetSettings = []string{"log.segment.delete.delay.ms=50", "log.cleaner.backoff.ms=200"}
 
-// testCA has issued the certificates of all brokers.
+// testCA issues the certificates of all brokers.
 var testCA = certstest.NewCA("compare")
 
-// configureBroker makes the broker on that host the one that clients ask first. It returns its listeners, the
-// file with its key and certificate, and the settings that both programs take.
+// configureBroker makes the broker on that host the clients' bootstrap server. It returns the
+// broker's listeners, the file with its key and certificate, and the settings that both programs
+// accept.
 func (c *target) configureBroker(t *testing.T, host string) (listeners, pem string, settings []string) {
 	own := testCA.Issue(host, func(c *x509.Certificate) { c.IPAddresses = []net.IP{net.ParseIP(host)} })
 	pem = certstest.File(t, own.KeyPEM+own.CertPEM)
@@ -106,9 +107,9 @@ func (c *target) configureBroker(t *testing.T, host string) (listeners, pem stri
 // targetKarst is the path of a kctl.
 type targetKarst string
 
-// karstFromDisk drops a kctl from the page cache, and lets one start read it again. Most of an idle
-// broker's resident size is its program, and the kernel maps a third more of a file that it has
-// cached in large pieces, as after the linker.
+// karstFromDisk evicts a kctl binary from the page cache, and runs it once to read it back. Most of
+// an idle broker's resident size is its executable, and the kernel maps a third more of a file that
+// it has cached in large chunks, as it has after linking.
 func karstFromDisk(t *testing.T, path string) targetKarst {
 	f, err := os.Open(path)
 	must(t, err)
@@ -201,7 +202,7 @@ func (targetKafka) cluster(t *testing.T, s deployment, brokers int) target {
 		voters = append(voters, fmt.Sprint(i+1, "@", h.Host, ":9093"))
 	}
 	for i, h := range hosts {
-		listeners, _, settings := c.configureBroker(t, h.Host) // of two lines with one name, the last counts
+		listeners, _, settings := c.configureBroker(t, h.Host) // the last line with a given name wins
 		if s.zones {
 			settings = append(settings, kafkaInZones)
 		}

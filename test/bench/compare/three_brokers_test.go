@@ -119,7 +119,8 @@ func (f *fleet) create() {
 	f.awaitFullISR()
 }
 
-// inParts gives all topics to clients of their own, each with a share that it handles quickly.
+// inParts splits all topics among separate clients, so that each has a share that it handles
+// quickly.
 func (f *fleet) inParts(do func(*kgo.Client, []string)) {
 	for some := range slices.Chunk(f.topics, 50) {
 		c := f.connect()
@@ -141,13 +142,14 @@ func (f *fleet) write(c *kgo.Client, topics []string) {
 	must(f.t, c.ProduceSync(f.t.Context(), records...).FirstErr())
 }
 
-// metadata returns one broker's view of the topics, or of all. It is nil if there is no answer.
+// metadata returns one broker's view of the given topics, or of all topics. It returns nil if the
+// broker does not respond.
 func (f *fleet) metadata(broker int32, topics ...string) *kmsg.MetadataResponse {
 	req := kmsg.NewPtrMetadataRequest()
 	for _, name := range topics {
 		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
 	}
-	resp, _ := req.RequestWith(f.t.Context(), f.client.SeedBrokers()[broker-1]) // callers ask again
+	resp, _ := req.RequestWith(f.t.Context(), f.client.SeedBrokers()[broker-1]) // callers retry
 	return resp
 }
 
@@ -165,7 +167,7 @@ func count(resp *kmsg.MetadataResponse, match func(*kmsg.MetadataResponseTopicPa
 	return n
 }
 
-// awaitFullISR waits until all brokers show whole ISRs, and the preferred replicas lead.
+// awaitFullISR waits until all brokers report full ISRs, and the preferred replicas lead.
 func (f *fleet) awaitFullISR() {
 	whole := func(p *kmsg.MetadataResponseTopicPartition) bool {
 		return len(p.ISR) == 3 && p.Leader == p.Replicas[0]
@@ -178,15 +180,16 @@ func (f *fleet) awaitFullISR() {
 			if count(f.metadata(broker), whole) == *fleetSize {
 				return true
 			}
-			time.Sleep(time.Second) // that request is dear
+			time.Sleep(time.Second) // that request is expensive
 			return false
 		})
 	}
 }
 
 // failOver kills a broker. It returns the time until a client's next write to each live partition
-// is acknowledged, and until the requests left which show that the others lead all partitions
-// between them. A broker names itself only where it accepts writes.
+// is acknowledged, and the time until the sending of the metadata requests which show that the
+// other brokers lead all partitions between them. A broker lists itself as the leader only where it
+// accepts writes.
 func (f *fleet) failOver(victim int32) (writes, all time.Duration, led int) {
 	ledBy := func(broker int32) int {
 		return count(f.metadata(broker), func(p *kmsg.MetadataResponseTopicPartition) bool { return p.Leader == broker })

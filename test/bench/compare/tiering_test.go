@@ -33,9 +33,9 @@ const tieredPartitions = 2
 // tiering is what one system achieved.
 type tiering struct{ inSync, readMBps float64 }
 
-// Both run two brokers and tier to a directory. Kafka has its defaults, but for shorter intervals
-// and segments, which only shorten the preparation. Its time to get in sync grows with the data,
-// and a tenth of that is enough for the goal.
+// Both run two brokers and tier to a directory. Kafka has its defaults, except for shorter
+// intervals and smaller segments, which only shorten the preparation. Its time to get in sync grows
+// with the data, and a tenth of that time is enough to meet the goal.
 func TestTieringComparedWithKafka(t *testing.T) {
 	f := newMetricTable(t, "tiering")
 	var ours, theirs tiering

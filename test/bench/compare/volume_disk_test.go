@@ -13,10 +13,10 @@ import (
 	"github.com/karstlog/karst/test/internal/blockdev"
 )
 
-// volumeModel is the limits of a rented volume. It serves requests in their order of arrival, and
-// saves nothing up for a burst. The zero value has no limits.
+// volumeModel holds the limits of a cloud volume. It serves requests in order of arrival, and has
+// no burst credits. The zero value has no limits.
 type volumeModel struct {
-	bytes, requests float64 // a second
+	bytes, requests float64 // per second
 	latency         time.Duration
 }
 
@@ -62,7 +62,7 @@ func (v *volumes) limit(t *testing.T, m volumeModel) {
 	}
 }
 
-// flush syncs all file systems at once.
+// flush syncs all file systems concurrently.
 func (v *volumes) flush(t *testing.T) {
 	var syncing sync.WaitGroup
 	for _, mount := range v.mounts {

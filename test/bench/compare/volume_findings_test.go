@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// These tests measure nothing. They stand here because they need the model of a volume.
+// These tests measure nothing. They are in this package because they need the simulated volume.
 
 // lastOnVolume starts a cluster with the topic "t", whose last broker has a volume. It uses
 // karst.durability=cache, so that producers can build up a backlog.

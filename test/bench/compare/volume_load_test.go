@@ -19,8 +19,8 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// volumeLoad is the clients of one cluster on rented volumes. The limits hold only while a case is
-// measured, so that preparing it and clearing up take little time.
+// volumeLoad is the clients of one cluster on cloud volumes. The limits apply only while a case is
+// measured, so that setup and cleanup take little time.
 type volumeLoad struct {
 	zoneLoad
 	model volumeModel
@@ -36,7 +36,7 @@ func newVolumeLoad(t *testing.T, c target, m volumeModel) *volumeLoad {
 	return l
 }
 
-// probe is a client that repeats a step, with a pause before each.
+// probe is a client that repeats a step, with a delay before each.
 type probe struct {
 	name  string
 	delay time.Duration
@@ -103,8 +103,9 @@ func (l *volumeLoad) measure(t *testing.T, jobs []job) sample {
 // caseRate turns the bytes of a case into MB/s.
 func caseRate(bytes float64) float64 { return bytes / 1e6 / volumeTime.Seconds() }
 
-// writeBack stands in for the kernel, which writes a file 30 s after its first change: a shorter
-// case would never see that. Its syncs run on beside the job, and the case's last one waits for them.
+// writeBack simulates the kernel, which writes a file back 30 s after its first change; a shorter
+// case would never see that. Its syncs run concurrently with the job, and the case's final sync
+// waits for them.
 func (l *volumeLoad) writeBack(t *testing.T) job {
 	const period = 30 * time.Second
 	var syncing sync.WaitGroup
@@ -117,8 +118,8 @@ func (l *volumeLoad) writeBack(t *testing.T) job {
 	}
 }
 
-// timed takes a first step, which connects, and returns the job that times the others. The end of
-// the case cuts no step short, since the slowest would be lost.
+// timed runs a first step, which connects, and returns the job that times the following ones. The
+// end of the case does not interrupt a step, since the slowest step would otherwise go unmeasured.
 func (p probe) timed(t *testing.T, step func(context.Context) error) job {
 	once := func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -170,8 +171,8 @@ func (l *volumeLoad) tailReader(t *testing.T, index int) (*kgo.Client, func(cont
 	}
 }
 
-// rateLimitedProducer writes some bytes a second to the partitions in turn. Its records are zeros, for
-// which the volume needs no memory.
+// rateLimitedProducer writes rate bytes per second to the partitions in turn. Its records are
+// zeros, for which the volume needs no memory.
 func rateLimitedProducer(c *kgo.Client, rate float64, size, partitions int) job {
 	return func(ctx context.Context) (sample, error) {
 		var acknowledged atomic.Int64

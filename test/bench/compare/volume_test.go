@@ -23,13 +23,13 @@ var (
 	volumeTopics  = flag.Bool("volume-topics", true, "a topic is created after each second")
 )
 
-// volumeCase is a load beside which clients are timed.
+// volumeCase is a background load under which client latency is measured.
 type volumeCase struct {
 	name             string
-	share            float64 // of the volume's bytes a second, which a producer writes
+	share            float64 // fraction of the volume's throughput that a producer writes
 	size, partitions int     // of its records, and of their topic
 	cold             bool    // a replay and a compaction run too
-	brief            bool    // it ends before the kernel would write by itself
+	brief            bool    // it ends before the kernel's own writeback
 	timesIdle        float64 // the goal for the median transaction; 0: none
 	gauges           []gauge
 }
@@ -116,7 +116,8 @@ func isChanged(name string) bool {
 	return f.Value.String() != f.DefValue
 }
 
-// setGoalsFromIdle sets the goals that are multiples of a transaction on the idle volume, if that has run.
+// setGoalsFromIdle sets the goals that are multiples of the transaction latency on the idle volume,
+// if that case has run.
 func setGoalsFromIdle(results []result, cases map[string]volumeCase) {
 	idle := slices.IndexFunc(results, func(r result) bool { return cases[r.workload].share == 0 })
 	for i, r := range results {

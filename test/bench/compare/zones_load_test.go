@@ -35,8 +35,9 @@ type zoneLoad struct {
 	transactional []string // an id for each writer
 }
 
-// placed returns the load with the same distances in every cluster, whoever has won its election.
-// One broker leads all partitions, and another is the controller and coordinates the transactions.
+// placed returns the load with the same network distances in every cluster, whichever broker has
+// won its election. One broker leads all partitions, and another is the controller and coordinates
+// the transactions.
 func (l zoneLoad) placed(t *testing.T) zoneLoad {
 	controller := l.controller(t)
 	l.replicas = []int32{controller%3 + 1, (controller+1)%3 + 1, controller}
@@ -64,7 +65,7 @@ func (l zoneLoad) controller(t *testing.T) int32 {
 	return int32(id)
 }
 
-// checkPlaces ends a test whose cluster is no longer as it was placed.
+// checkPlaces fails the test if the leaders or the controller have changed since they were placed.
 func (l zoneLoad) checkPlaces(t *testing.T) {
 	client := l.connect(t)
 	defer client.Close()
@@ -76,7 +77,7 @@ func (l zoneLoad) checkPlaces(t *testing.T) {
 	}
 }
 
-// warmUp gives a JIT compiler every path to work on.
+// warmUp exercises every code path, so that a JIT compiler can optimize it.
 func (l zoneLoad) warmUp(t *testing.T) {
 	for began := time.Now(); time.Since(began) < 25*time.Second; {
 		t.Log("warm-up:", l.latency(t, writers, 0, l.writer), l.latency(t, writers, 0, l.transactor), l.bulk(t))
@@ -142,7 +143,8 @@ func (l zoneLoad) transactor(t *testing.T, index int) (*kgo.Client, func(context
 }
 
 // latency returns the median time of the clients' steps. Each client's first step connects, and is
-// not counted. Then they begin at different times within a round trip, and pause before each step.
+// not counted. The clients then begin at different times within a round trip, and wait for the
+// delay before each step.
 func (l zoneLoad) latency(t *testing.T, clients int, delay time.Duration, newActor actor) sample {
 	const leastSteps = 3
 	ctx, cancel := context.WithTimeout(t.Context(), l.window()+time.Minute)
@@ -173,8 +175,8 @@ func (l zoneLoad) latency(t *testing.T, clients int, delay time.Duration, newAct
 	return sample{latencyMetric: median(slices.Concat(took...))}
 }
 
-// duringBulk writes records of 100 kB to a new topic as fast as it takes them. It calls measure,
-// with the count of acknowledged bytes, once TCP has had the time to open its windows.
+// duringBulk writes records of 100 kB to a new topic as fast as the cluster accepts them. It calls
+// measure, with the count of acknowledged bytes, once TCP has had time to open its windows.
 func (l zoneLoad) duringBulk(t *testing.T, partitions int, measure func(acknowledged *atomic.Int64) sample) sample {
 	return onNewTopic(partitions, func(t *testing.T, _ target, topic string) sample {
 		ctx, stop := context.WithCancel(t.Context())

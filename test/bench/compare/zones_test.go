@@ -18,7 +18,8 @@ type zoneRow struct {
 	gauge func(roundTrip time.Duration, write float64) gauge
 }
 
-// writesPlus is the goal of a latency: as long as some small writes, and some milliseconds.
+// writesPlus returns a latency goal: the duration of a number of small writes, plus some
+// milliseconds.
 func writesPlus(writes, ms float64) func(time.Duration, float64) gauge {
 	return func(_ time.Duration, write float64) gauge {
 		return gauge{name: latencyMetric, unit: "ms", oursAtMost: writes*write + ms}
@@ -61,7 +62,8 @@ var zoneVariants = []zoneVariant{
 // measureZones writes its table only if it has measured all rows. That table is for the pairing
 // neitherSyncs, so the variant with syncs is only logged.
 func (c comparison) measureZones(t *testing.T) {
-	// This process is also the network, whose packets must not wait for a client's goroutine.
+	// This process also simulates the network, whose packets must not wait for a client's
+	// goroutine.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.NumCPU() + 6))
 	var results []result
 	rows := 0

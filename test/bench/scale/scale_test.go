@@ -61,7 +61,7 @@ func measureCluster(t *testing.T, n int) {
 	c.CreateTopic("events", int32(n*partitionsPerBroker))
 	c.measure("idle, with partitions", func() {})
 
-	// Broker 1 founded the cluster and is its controller. These steps leave it running.
+	// Broker 1 bootstrapped the cluster and is its controller. These steps leave it running.
 	last := c.Brokers[n-racks:]
 	c.measure("broker failure", func() { c.failAndRecover(last[0]) })
 	c.measure("restart of 3 brokers", func() {

@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// records of each topic below: one a batch, two a segment.
+// records is the number of records in each topic below: one per batch, and two per segment.
 const records = 6
 
 var smallSegments = []string{"log.segment.bytes=1048576", "replica.high.watermark.checkpoint.interval.ms=50"}

@@ -1,5 +1,5 @@
-// Package crash kills broker processes under load or cuts their power, again and again, and then
-// looks for everything that was acknowledged.
+// Package crash repeatedly kills broker processes or cuts their power under load, and then checks
+// that everything that was acknowledged is still there.
 package crash
 
 import (
@@ -55,7 +55,7 @@ func TestKillUnderLoadLosesNothingAcknowledged(t *testing.T) {
 			kgo.MaxProduceRequestsInflightPerBroker(1))
 	}
 	for range *rounds {
-		time.Sleep(time.Duration(100+rng.IntN(700)) * time.Millisecond) // the load runs; not a wait for anything
+		time.Sleep(time.Duration(100+rng.IntN(700)) * time.Millisecond) // lets the load run; waits for no condition
 		b.Kill()
 		b.Start()
 	}
@@ -77,10 +77,10 @@ func createTopic(t *testing.T, addr string) {
 	}
 }
 
-// verifyFiles lets the offline check walk what a kill has left behind.
+// verifyFiles runs the offline verification on the files that a kill has left behind.
 func verifyFiles(t *testing.T, b *proc.Broker) {
 	t.Helper()
-	// One clean round, so that the torn tail of the last kill is cut.
+	// Run one round with a clean shutdown, so that the torn tail from the last kill is truncated.
 	b.Start()
 	b.Stop()
 	out, err := exec.Command(proc.Binary(t), "storage", "verify", "--data", b.Data).CombinedOutput()

@@ -17,8 +17,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// dropCacheAndCorruptJournal makes the log directory of a killed broker look as after a failed sync
-// that took all records from the segments of the topic slow, and changes a byte of its journal.
+// dropCacheAndCorruptJournal makes the log directory of a killed broker look as if a failed sync
+// had lost all records in the segments of the topic "slow", and changes a byte of its journal.
 func dropCacheAndCorruptJournal(dir string) error {
 	meta, err := files.ReadMetaProperties(vfs.OS(), dir)
 	segments, _ := filepath.Glob(filepath.Join(dir, "slow-*", "*.log")) // the patterns are valid
@@ -35,7 +35,8 @@ func dropCacheAndCorruptJournal(dir string) error {
 		os.WriteFile(filepath.Join(dir, dirstate.FailureMarkerName(meta.DirectoryID)), nil, 0o644))
 }
 
-// The start salvages the journal, and the broker copies what that has lost.
+// At startup the broker salvages the journal, and then replicates the records that the journal has
+// lost.
 func TestCorruptJournalOfAReplicaLosesNothing(t *testing.T) {
 	testkit.Slow(t)
 	const partitions, each = 6, 8

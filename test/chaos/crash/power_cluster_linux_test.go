@@ -94,8 +94,8 @@ func disksOf(machines []*machine) (disks []*blockdev.Disk) {
 	return disks
 }
 
-// cutPower takes the power from machines, unless a trigger already has, and boots them without starting
-// their brokers. It tears the unsynced data in some extents of the first machine's disk.
+// cutPower cuts the power of machines, unless a trigger already has, and boots them without
+// starting their brokers. It tears the unsynced data in some extents of the first machine's disk.
 func (s *testCluster) cutPower(tear []blockdev.Extent, machines ...*machine) blockdev.TornSectors {
 	s.t.Helper()
 	s.devices.Fail(disksOf(machines)...)

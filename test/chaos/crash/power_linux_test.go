@@ -22,8 +22,8 @@ var (
 	settings  = flag.String("settings", "", "additional NAME=VALUE settings, separated by spaces, for the brokers that lose power")
 )
 
-// powerLossCase is a kind of power loss. run cuts the power of all machines while the load is running,
-// and reports whether it has observed the situation on the first of them.
+// powerLossCase is a kind of power loss. run cuts the power of all machines while the load is
+// running, and reports whether the case actually occurred on the first of them.
 type powerLossCase struct {
 	name string
 	run  func(s *testCluster, machines []*machine) (occurred bool)
@@ -48,7 +48,7 @@ var powerLossCases = []powerLossCase{
 }
 
 // With default settings, a power loss of all machines loses nothing that was acknowledged or
-// consumed. A seed determines one cluster's situations and damage, but not its timing.
+// consumed. A seed determines one cluster's cases and disk corruption, but not its timing.
 func TestPowerLoss(t *testing.T) {
 	testkit.SlowParallel(t)
 	for brokers, few := range map[int]int{1: len(powerLossCases), 3: 3} {
@@ -65,8 +65,8 @@ func TestPowerLoss(t *testing.T) {
 	}
 }
 
-// runPowerLosses takes a new cluster through n different situations. If long is set, the last one follows
-// the retirement of a journal file, which takes up to half a minute.
+// runPowerLosses takes a new cluster through n different cases. If long is set, the last one
+// follows the retirement of a journal file, which takes up to half a minute.
 func (s *testCluster) runPowerLosses(n int, long bool, counts *caseCounts) {
 	s.open()
 	for round, i := range s.random.Perm(len(powerLossCases))[:n] {
@@ -95,13 +95,13 @@ func (s *testCluster) awaitRetirement(m *machine) {
 	})
 }
 
-// caseCounts counts how often each situation was attempted, and how often it occurred.
+// caseCounts counts how often each case was attempted, and how often it occurred.
 type caseCounts struct {
 	mu                  sync.Mutex
 	attempted, occurred map[string]int
 }
 
-// newCaseCounts fails the test at its end if a situation has never occurred.
+// newCaseCounts returns counters that fail the test at its end if a case has never occurred.
 func newCaseCounts(t *testing.T) *caseCounts {
 	c := &caseCounts{attempted: map[string]int{}, occurred: map[string]int{}}
 	t.Cleanup(func() {
@@ -167,8 +167,8 @@ func (s *testCluster) cutPowerDuringStartup(machines []*machine) bool {
 }
 
 // cutPowerDuringReplays interrupts the replay into the segments. It then interrupts each following
-// startup three syncs of raft.db later, until the journal of the metadata log is gone. Emptying that
-// journal takes four syncs, so a cut hits at least one of them.
+// startup three syncs of raft.db later, until the journal of the metadata log is gone. Emptying
+// that journal takes four syncs, so a power loss hits at least one of them.
 func (s *testCluster) cutPowerDuringReplays(machines []*machine) bool {
 	m := machines[0]
 	s.cutPowerAtSyncOf(m.logJournal(), machines)
@@ -227,7 +227,7 @@ func (s *testCluster) cutPowerWithFullDisk(machines []*machine) bool {
 		s.must(os.Remove(m.filler()))
 	}
 	testkit.Eventually(s.t, "the brokers serve clients", func() bool {
-		s.launch() // as a service manager does for a broker that has exited for lack of space
+		s.launch() // as a service manager restarts a broker that exited on a full disk
 		return !slices.ContainsFunc(machines, func(m *machine) bool { return !m.ReportedReady() })
 	})
 	return true

@@ -30,9 +30,9 @@ const (
 	revisedSetting, revisedTag = "leader.replication.throttled.replicas", "1:"
 )
 
-// load is the clients of a site. They run from start to interrupt. Plain producers then retry their
-// last request until the brokers are back. All others give up, because a retry would hide the loss
-// of their previous request.
+// load is the clients of a testCluster. They run from start to interrupt. Plain producers then
+// retry their last request until the brokers are back. All other clients stop, because a retry
+// would hide the loss of their previous request.
 type load struct {
 	*workload.Load
 	brokers int16
@@ -41,7 +41,7 @@ type load struct {
 	cancel                context.CancelFunc
 	retrying, nonRetrying sync.WaitGroup
 
-	// Each of these belongs to one client, and to verify while the clients are stopped.
+	// Each of these fields is owned by one client, and by verify while the clients are stopped.
 	nextKey          int
 	offset, revision counter
 	temporary        [3]temporaryTopic

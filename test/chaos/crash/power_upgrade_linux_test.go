@@ -41,15 +41,15 @@ func (s *testCluster) upgrade(m *machine) {
 	s.AwaitHealth()
 }
 
-// cutPowerUnnoticed cuts one machine's power under load, and installs this build on it. The other brokers
-// are killed at the same instant and keep their page caches. They would otherwise remove it from
-// the ISRs, and its claim that its logs are complete would not matter.
+// cutPowerUnnoticed cuts one machine's power under load, and installs this build on it. The other
+// brokers are killed at the same instant and keep their page caches. They would otherwise remove it
+// from the ISRs, and it would not matter whether it reports its logs as complete.
 func (s *testCluster) cutPowerUnnoticed(m *machine) {
 	s.t.Helper()
 	s.load.start()
 	s.load.AwaitAcks(500)
 	s.devices.Fail(m.disk)
-	time.Sleep(300 * time.Millisecond) // the load runs as far as it can without this disk; not a wait for anything
+	time.Sleep(300 * time.Millisecond) // lets the load run as far as it can without this disk; waits for no condition
 	for _, other := range s.machines {
 		if other != m {
 			other.Kill()

@@ -16,7 +16,8 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// verify stops the clients, and compares the cluster with all that they have been told so far.
+// verify stops the clients, and compares the cluster's data with all responses that they have
+// received so far.
 func (l *load) verify() {
 	l.T.Helper()
 	l.interrupt()

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// checker has what a story is judged by.
+// checker holds the data against which a scenario is checked.
 type checker struct {
 	*scenario
 	history check.History
@@ -48,7 +48,8 @@ func (s *scenario) checkOutcome() {
 	s.AwaitHealth()
 }
 
-// acknowledged returns when the producer was told that a record is stored, or committed.
+// acknowledged returns when the producer learned that a record was stored, or that its transaction
+// was committed.
 func (v *checker) acknowledged(w check.Write) (at time.Duration, ok bool) {
 	if w.Txn != 0 {
 		x := v.txns[w.Txn]
@@ -57,7 +58,8 @@ func (v *checker) acknowledged(w check.Write) (at time.Duration, ok bool) {
 	return w.Complete, w.Outcome == check.OK
 }
 
-// checkNewRecordsReadOnce also demands that no record of any time is doubled, or read although aborted.
+// checkNewRecordsReadOnce checks the records that were acknowledged after the restart. It also
+// checks that no record of any age is duplicated, or read although it was aborted.
 func (v *checker) checkNewRecordsReadOnce() {
 	old := func(w check.Write) bool {
 		at, ok := v.acknowledged(w)
@@ -73,8 +75,8 @@ func (v *checker) checkNewRecordsReadOnce() {
 	))
 }
 
-// checkReplicasEqual compares the files, at least as far as the consumer has read. Beyond that, a
-// marker may be on its way.
+// checkReplicasEqual compares the replicas' files, at least as far as the consumer has read. Beyond
+// that offset, a marker may still be in flight.
 func (v *checker) checkReplicasEqual() {
 	for p, read := range v.history.Final {
 		for i, d := range v.disks {
@@ -93,8 +95,9 @@ func (v *checker) checkReplicasEqual() {
 	}
 }
 
-// checkNoIDOrEpochReused compares the new batches with all that were ever written. After a plain start,
-// the cluster can know only of those on the disks that have taken part.
+// checkNoIDOrEpochReused checks that new batches use no leader epoch, and no producer id and epoch,
+// of any batch that was ever written. After a restart without `cluster recover`, the cluster can
+// only know the batches on the disks of the brokers that started.
 func (v *checker) checkNoIDOrEpochReused() {
 	known := v.past
 	if !v.recovered {
@@ -137,8 +140,9 @@ func (v *checker) checkNoIDOrEpochReused() {
 	}
 }
 
-// checkOldRecordsServedOrQuarantined looks for each record that was acknowledged when a returned disk had it,
-// with its commit marker if it needs one. It returns how many of them consumers do not get.
+// checkOldRecordsServedOrQuarantined looks for each record that a returned disk has, with its
+// commit marker if it needs one, and that was acknowledged before that disk's snapshot. It returns
+// how many of these records are on disk but not visible to consumers.
 func (v *checker) checkOldRecordsServedOrQuarantined() (inStrayLogs int) {
 	settled := map[int64]bool{}
 	for _, entries := range v.history.Final {
@@ -155,7 +159,8 @@ func (v *checker) checkOldRecordsServedOrQuarantined() (inStrayLogs int) {
 					continue
 				}
 				settled[b.value] = true
-				// A transaction whose marker came back too late is aborted, and its records stay in the log.
+				// A transaction whose marker returned too late is aborted, and its records stay in
+				// the log.
 				keeps := func(l diskLogs) bool {
 					return l.quarantined[b.value] || w.Txn != 0 && slices.Contains(l.replicas[p], b)
 				}
@@ -170,7 +175,8 @@ func (v *checker) checkOldRecordsServedOrQuarantined() (inStrayLogs int) {
 	return inStrayLogs
 }
 
-// settingRolledBack reports whether a returned disk knew a later value of the topic's setting.
+// settingRolledBack reports whether a returned disk has a later value of the topic's setting than
+// the cluster.
 func (v *checker) settingRolledBack() bool {
 	admin := kadm.NewClient(v.Client())
 	defer admin.Close()

@@ -17,13 +17,13 @@ type diskState struct {
 	diskLogs
 	path    string        // of a snapshot
 	at      time.Duration // shortly before that moment
-	changes int           // story.changes then
+	changes int           // scenario.changes at that moment
 }
 
 // diskLogs is what the segment files of a broker hold.
 type diskLogs struct {
 	replicas    map[check.Partition][]storedBatch
-	quarantined map[int64]bool // the values in stray logs that wait for a person
+	quarantined map[int64]bool // the values in stray logs that wait for the operator
 }
 
 // storedBatch is a batch: a marker, or the one record that the producers put into a batch.
@@ -59,7 +59,7 @@ func readLogs(t *testing.T, data string) diskLogs {
 	return l
 }
 
-// readSegment reads up to the first batch that is not whole.
+// readSegment reads up to the first batch that is incomplete or corrupt.
 func readSegment(t *testing.T, path string) (batches []storedBatch) {
 	rest, err := os.ReadFile(path)
 	must(t, err)

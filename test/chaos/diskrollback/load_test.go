@@ -27,9 +27,9 @@ const (
 	backoff  = 200 * time.Millisecond
 )
 
-// load is the producers, and the history of what they were told. They take only the steps that the
-// story orders. That is cheap, and leaves transactions open across snapshots and disasters. It also
-// keeps sequence numbers so low that a batch with a reused producer id passes for a duplicate.
+// load is the producers and their history. The producers take only the steps that the scenario
+// allows. That is cheap, and leaves transactions open across snapshots and disasters. It also keeps
+// sequence numbers so low that a batch with a reused producer id is mistaken for a duplicate.
 type load struct {
 	*workload.Load
 	writers []*writer
@@ -47,8 +47,9 @@ func (l *load) sendRequest(r kmsg.Request) (kmsg.Response, error) {
 	return cl.Request(l.T.Context(), r)
 }
 
-// addWriters adds an idempotent producer, and one for each protocol of transactions. Those outlast
-// the test's patience, so a transaction that a restore leaves hanging is not ended by its timeout.
+// addWriters adds an idempotent producer, and one producer for each transaction protocol. The
+// transaction timeout is longer than the test waits, so it does not end a transaction that a
+// restore leaves hanging.
 func (l *load) addWriters(random *rand.Rand) {
 	for i, versions := range []*kversion.Versions{kversion.Stable(), kversion.Stable(), kversion.V3_7_0()} {
 		w := &writer{load: l, topic: topic, abortEvery: 2 + random.IntN(4)}
@@ -61,7 +62,8 @@ func (l *load) addWriters(random *rand.Rand) {
 	}
 }
 
-// produceAndAbandon writes to each partition with a producer that never returns, not even to end a transaction.
+// produceAndAbandon writes to each partition with a producer that then stops permanently, without
+// ending its transaction.
 func (l *load) produceAndAbandon(topic, txnID string) {
 	w := &writer{load: l, topic: topic, txnID: txnID, opts: []kgo.Opt{kgo.TransactionTimeout(5 * time.Second)}}
 	w.start()
@@ -114,7 +116,7 @@ func (l *load) finishWriters() {
 	}
 }
 
-// writer is an application with a producer. After an error it goes on with a new producer.
+// writer is an application with a producer. After an error, it continues with a new producer.
 type writer struct {
 	*load
 	topic, txnID string
@@ -124,7 +126,7 @@ type writer struct {
 	wake         chan struct{}
 	stop         func()
 
-	// The rest belongs to the writer's goroutine while steps are due.
+	// The remaining fields belong to the writer's goroutine while steps are pending.
 	producer *workload.Producer
 	process  int
 	written  int32 // records of this producer
@@ -163,7 +165,7 @@ func (w *writer) run(ctx context.Context) {
 	}
 }
 
-// produce is the life of one producer.
+// produce runs one producer until it fails.
 func (w *writer) produce(ctx context.Context) error {
 	opts := slices.Clone(w.opts)
 	if w.txnID != "" {

@@ -1,8 +1,10 @@
-// Package diskrollback puts older disks under a cluster of processes, and judges what it does with them.
+// Package diskrollback restores older disk snapshots under a cluster of broker processes, and
+// checks how the cluster handles them.
 //
-// A seed draws a story, but not its timing. Three brokers are copied at different moments under
-// load, and go on for a while. Then all are killed, some disks go back in time, and an operator
-// starts the cluster again, plainly or by the manual's steps. `make disks` runs many seeds.
+// A seed determines a scenario, but not its timing. The disks of three brokers are copied at
+// different moments under load, and the brokers keep running for a while. Then all of them are
+// killed, and some disks are rolled back. An operator restarts the cluster, either directly or with
+// the manual's recovery procedure. `make disk-rollback` runs many seeds.
 package diskrollback
 
 import (
@@ -67,9 +69,9 @@ type scenario struct {
 	reboots   bool // false: restored volumes are mounted on machines that have kept running
 	changes   int  // how often the topic's setting was raised
 	snapshots map[*proc.Broker]diskState
-	past      []diskState // every state of a disk that the story has seen
+	past      []diskState // every disk state that the scenario has seen
 
-	// The rest is about the latest disaster.
+	// The remaining fields describe the latest disaster.
 	returned     map[*proc.Broker]diskState // the logs with which each broker starts
 	restarted    time.Duration              // when the first broker was started
 	recovered    bool                       // `cluster recover` has run before that
@@ -120,7 +122,8 @@ const firstRetention = 1_000_000_000
 
 func (s *scenario) setting() string { return fmt.Sprint("retention.ms=", firstRetention+s.changes) }
 
-// advance lets the cluster give out numbers, and store records, that older disks do not know.
+// advance makes the cluster allocate ids and epochs, and store records, that the older disks do not
+// have.
 func (s *scenario) advance() {
 	s.awaitWriters()
 	if s.oneIn(2) {
@@ -173,7 +176,8 @@ func (s *scenario) snapshot(b *proc.Broker) diskState {
 	return d
 }
 
-// runDisaster kills all brokers, lets a disaster change their disks, and judges what becomes of it.
+// runDisaster kills all brokers, lets a disaster change their disks and restart them, and checks
+// the result.
 func (s *scenario) runDisaster(disaster func(*scenario)) {
 	s.startWrites()
 	s.logf("all brokers are killed")
@@ -250,7 +254,7 @@ func (s *scenario) recoverStaleSurvivor() {
 	s.recoverAndStart(survivor)
 }
 
-// recoverAndStart takes the manual's steps, while the old producers go on trying.
+// recoverAndStart follows the manual's recovery procedure, while the old producers keep retrying.
 func (s *scenario) recoverAndStart(candidates ...*proc.Broker) {
 	survivor := s.Recover(candidates...)
 	s.logf("broker %d is recovered", s.id(survivor))
@@ -265,7 +269,8 @@ func (s *scenario) startRecovered(survivor *proc.Broker) {
 	}
 }
 
-// startWithoutRecovery restarts the producers and the brokers. If one refuses, it takes that broker's steps.
+// startWithoutRecovery restarts the producers and the brokers. If a broker detects the rollback and
+// exits, it follows the recovery steps in that broker's error.
 func (s *scenario) startWithoutRecovery() {
 	s.restartWriters()
 	s.restarted = s.Now()
@@ -289,12 +294,14 @@ func (s *scenario) startWithoutRecovery() {
 	s.startRecovered(survivor)
 }
 
-// maxStartDelay is the longest that a late broker stays away after the others serve. Partitions may
-// rightly wait for it, so the producers' progress cannot be demanded.
+// maxStartDelay is the longest time that a late broker stays down after the others serve clients.
+// Partitions may correctly wait for it, so the test cannot require the producers to make progress
+// meanwhile.
 const maxStartDelay = 8 * time.Second
 
-// startAll starts the brokers with producers at the door, and returns those that have refused. If
-// the last one is late, the others take records without it.
+// startAll starts the brokers while producers are already retrying, and returns the brokers that
+// exited because they detected the rollback. If the last broker is late, the others accept records
+// without it.
 func (s *scenario) startAll(order []*proc.Broker, late bool) (failedStarts []*proc.Broker) {
 	s.allowSteps(2 * txnSteps)
 	for i, b := range order {
@@ -314,7 +321,8 @@ func (s *scenario) startAll(order []*proc.Broker, late bool) (failedStarts []*pr
 	return s.awaitStarts(order)
 }
 
-// awaitStarts waits until all the brokers serve, or some have refused.
+// awaitStarts waits until all the brokers serve clients, or some have exited because they detected
+// the rollback.
 func (s *scenario) awaitStarts(brokers []*proc.Broker) (failedStarts []*proc.Broker) {
 	testkit.AwaitCostly(s.t, func() (err error) {
 		for _, b := range brokers {

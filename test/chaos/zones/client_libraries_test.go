@@ -37,13 +37,14 @@ func java(t *testing.T) *exec.Cmd {
 	return jvm.Command(t, "KAFKA_JARS", quickJIT, "testdata/Writer.java")
 }
 
-// TestClientsStallDuringZoneFaults measures the producers of libraries beside the load, whose stall is the cluster's.
+// TestClientsStallDuringZoneFaults measures the producers of client libraries next to the test's
+// own load, whose stall reflects only the cluster.
 func TestClientsStallDuringZoneFaults(t *testing.T) {
 	needsJars(t)
 	for _, c := range []struct {
 		name, column string
 		fault        fault
-		target       time.Duration // for all producers, where the old leader can answer them
+		target       time.Duration // for all producers, if the old leader can still respond to them
 	}{
 		{"zone-silent", "a zone drops all packets", silenceZone, 0},
 		{"zone-cut", "a zone is cut off", cutZone, zoneTarget},
@@ -71,10 +72,10 @@ func TestClientsStallDuringZoneFaults(t *testing.T) {
 	}
 }
 
-// jvmStartup lets one test at a time start Java, which takes a small machine for some seconds.
+// jvmStartup lets one test at a time start Java, which saturates a small machine for some seconds.
 var jvmStartup sync.Mutex
 
-// startLibraries returns a lane for each library and partition.
+// startLibraries returns a timeline for each library and partition.
 func (s *zonedCluster) startLibraries() (all timelines) {
 	jvmStartup.Lock()
 	defer jvmStartup.Unlock()
@@ -95,7 +96,7 @@ func (s *zonedCluster) startLibraries() (all timelines) {
 	return all
 }
 
-// trackProgram runs a program that prints the index of a lane for each success.
+// trackProgram runs a program that prints the index of a timeline for each success.
 func (s *zonedCluster) trackProgram(cmd *exec.Cmd, into timelines) {
 	log, err := os.Create(filepath.Join(s.t.ArtifactDir(), into[0].kind+".log"))
 	must(s.t, err)

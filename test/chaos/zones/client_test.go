@@ -23,12 +23,13 @@ import (
 	"github.com/karstlog/karst/test/internal/check"
 )
 
-// lookupInterval is how long a client waits before it asks who is in charge now.
+// lookupInterval is how long a client waits before it looks up the current leader or coordinator.
 const lookupInterval = 150 * time.Millisecond
 
-// client sends one request at a time. It has no timeout to sit out: while it waits for an answer,
-// it asks the brokers in turn who is in charge, and turns to that one at once. So its stalls are
-// the cluster's. Those of a library are mostly its own timeouts, which TestClientsStallDuringZoneFaults measures.
+// client sends one request at a time, and never waits for a timeout. While a response is
+// outstanding, it asks the brokers in turn for the current leader or coordinator, and switches to a
+// new one immediately. Its stalls therefore measure the cluster. The stalls of a client library
+// mostly reflect the library's own timeouts, and TestClientsStallDuringZoneFaults measures those.
 type client struct {
 	calls, lookups connections
 	turn, late     int
@@ -44,9 +45,9 @@ func (c *client) close() {
 	c.lookups.close()
 }
 
-// destination is what one broker is in charge of.
+// destination is a partition, group or transactional id, for which one broker is responsible.
 type destination interface {
-	// lookUp returns the broker that another one names, or less than 1.
+	// lookUp asks a broker which broker is responsible. It returns less than 1 if that is unknown.
 	lookUp(ctx context.Context, asked kmsg.Requestor) int
 }
 
@@ -81,8 +82,9 @@ func (k coordinatorKey) lookUp(ctx context.Context, asked kmsg.Requestor) int {
 	return int(resp.NodeID)
 }
 
-// lookUp asks the next broker, which is in another zone than the last. If several in a row are
-// late, the machine is busy, and dialling again and again would make that worse.
+// lookUp asks the next broker, which is in another zone than the last. It extends its timeout if
+// several in a row are late, because the machine is then busy, and repeated dialing would make that
+// worse.
 func (c *client) lookUp(ctx context.Context, about destination) int {
 	ctx, cancel := context.WithTimeout(ctx, lookupInterval<<min(c.late/2, 4))
 	defer cancel()
@@ -122,7 +124,7 @@ func (c *client) call(ctx context.Context, about destination, req kmsg.Request) 
 	return nil, ctx.Err()
 }
 
-// attempt ends with context.Canceled if it has found another broker in charge.
+// attempt returns context.Canceled if it finds that another broker has become responsible.
 func (c *client) attempt(ctx context.Context, about destination, req kmsg.Request) (kmsg.Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second) // request.timeout.ms
 	asked, other := c.responsible[about], 0
@@ -230,7 +232,7 @@ type producer struct {
 	sequence      int32
 }
 
-// request returns a write of one batch with acks=all.
+// request returns a Produce request for one batch, with acks=all.
 func (p producer) request(to partition, zipped bool, records ...kmsg.Record) *kmsg.ProduceRequest {
 	now := time.Now().UnixMilli()
 	b := kmsg.RecordBatch{
@@ -246,7 +248,7 @@ func (p producer) request(to partition, zipped bool, records ...kmsg.Record) *km
 	if zipped {
 		var packed bytes.Buffer
 		w := gzip.NewWriter(&packed)
-		_, _ = w.Write(b.Records) // a buffer takes all
+		_, _ = w.Write(b.Records) // writing to a buffer cannot fail
 		_ = w.Close()
 		b.Attributes, b.Records = 1, packed.Bytes()
 	}

@@ -26,10 +26,10 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// maxWait is how long anything is waited for.
+// maxWait limits every wait.
 const maxWait = time.Minute
 
-// layout says how a cluster is built.
+// layout describes how a cluster is built.
 type layout struct {
 	size      int // the first third of the brokers is in rack a, and so on
 	tls       bool
@@ -40,18 +40,19 @@ type layout struct {
 
 // brokerProgram is Karst or Kafka.
 type brokerProgram interface {
-	launch(id int) // on the host that the broker has now, unless it runs
+	launch(id int) // on the broker's current host, unless it is running
 	kill(id int)
 	peerPorts() []int
 	syncSetting() (name, value string) // makes a topic sync before it acknowledges
 }
 
-// zonedCluster is a cluster in three zones, with its load. Its slices are in the order of the brokers' ids.
+// zonedCluster is a cluster in three zones, with its load. Its slices are in the order of the
+// brokers' ids.
 type zonedCluster struct {
 	layout
 	brokerProgram
 	t     *testing.T
-	karst *proc.Cluster // nil for Kafka, which is measured but not judged
+	karst *proc.Cluster // nil for Kafka, which is measured but not checked
 	dir   string        // in memory, so that only the test makes a disk slow
 	hosts []int
 	names []string
@@ -61,7 +62,8 @@ type zonedCluster struct {
 
 var maxBrokers = flag.Int("brokers", 9*runtime.NumCPU(), "how many brokers may run at once")
 
-// brokerSlots counts the brokers of the running tests. With too many, the stalls would be the machine's.
+// brokerSlots counts the brokers of the running tests. With too many, the machine itself would
+// cause the stalls.
 var brokerSlots struct {
 	queue sync.Mutex
 	taken atomic.Int64
@@ -123,7 +125,7 @@ func until(deadline time.Time, ok func() bool) bool {
 
 func (s *zonedCluster) rack(id int) string { return string(rune('a' + (id-1)*3/s.size)) }
 
-// counterpart returns the broker that has the same place in the next zone.
+// counterpart returns the broker that has the same position in the next zone.
 func (s *zonedCluster) counterpart(id int) int { return (id-1+s.size/3)%s.size + 1 }
 
 // zone returns the brokers in a broker's rack.
@@ -153,8 +155,9 @@ func (s *zonedCluster) otherHosts(ids ...int) []int { return s.hostsOf(s.allBut(
 
 func (s *zonedCluster) data(id int) string { return filepath.Join(s.dir, strconv.Itoa(id)) }
 
-// spawn calls launch on a thread whose priority and disk the broker inherits. Brokers yield to the
-// test, because it is their network and their clients. The locked thread ends with its goroutine.
+// spawn calls launch on a thread whose priority and seccomp filter the broker inherits. Brokers
+// have a lower priority than the test, which provides their network and their clients. The locked
+// thread ends with its goroutine.
 func (s *zonedCluster) spawn(id int, launch func()) {
 	var err error
 	var spawning sync.WaitGroup
@@ -209,7 +212,7 @@ func (s *zonedCluster) sendRequest(id int, req kmsg.Request) (kmsg.Response, err
 	return c.Request(ctx, req)
 }
 
-// awaitMetadata waits until check accepts what a broker tells clients.
+// awaitMetadata waits until check accepts a broker's Metadata response.
 func (s *zonedCluster) awaitMetadata(id int, check func(*kmsg.MetadataResponse) error) {
 	s.t.Helper()
 	testkit.Poll(s.t, lookupInterval, 2*maxWait, func() error {
@@ -221,8 +224,8 @@ func (s *zonedCluster) awaitMetadata(id int, check func(*kmsg.MetadataResponse) 
 	})
 }
 
-// awaitFullyRecovered waits until all brokers are in use, each replica is in sync, and the preferred ones
-// lead.
+// awaitFullyRecovered waits until all brokers are listed, each replica is in sync, and the
+// preferred replicas lead.
 func (s *zonedCluster) awaitFullyRecovered() {
 	s.t.Helper()
 	for _, id := range s.allBut() {

@@ -1,14 +1,17 @@
-// Package zones breaks clusters of processes in three zones, and measures how long clients stall.
-// `make zones` runs it, as root. The tests have the build tag zones.
+// Package zones injects faults into clusters of broker processes in three availability zones, and
+// measures how long clients stall. `make zones` runs it, as root. The tests have the build tag
+// zones.
 //
-// TestKarstToleratesZoneFaults gives each case a new cluster of three brokers, of nine, or of three with TLS, and runs
-// several side by side. A case is named SET/FAULT/SIDE, as in -run
-// Karst/nine/port-dropped/controller. It fails if it misses its aim, if leaders keep moving, if
-// doctor does not name the fault, if the cluster does not become whole by itself afterwards, or if
-// a record is lost or doubled.
+// TestKarstToleratesZoneFaults gives each case a new cluster of three brokers, of nine, or of three
+// with TLS, and runs several cases in parallel. A case is named SET/FAULT/SIDE, as in -run
+// Karst/nine/port-dropped/controller. It fails if it misses its target, if leaders keep changing,
+// if doctor does not report the fault, if the cluster does not recover automatically afterwards, or
+// if a record is lost or duplicated.
 //
-// The figures need a quiet machine. Two cores carry about 18 brokers, which -brokers can change.
+// The measurements need an idle machine. Two cores can run about 18 brokers, and -brokers changes
+// that limit.
 //
-// TestKafkaZoneFaultBaseline and TestClientsStallDuringZoneFaults need what `make zonespage` fetches. With -page, each case writes its
-// own figure into the performance page and leaves the others, so the page can be measured in parts.
+// The tests of Kafka and of client libraries need the programs that `make zonespage` installs. With
+// -page, each case writes its own measurement into the performance page and leaves the others
+// unchanged, so the page can be measured in parts.
 package zones

@@ -14,7 +14,8 @@ type fault func(s *zonedCluster, id int) diagnosis
 
 func impaired(id int) diagnosis { return diagnosis{[]int{id}, []string{brokerImpaired}} }
 
-// downOrImpaired brokers may be fenced.
+// downOrImpaired is the diagnosis for brokers that the controller cannot reach, and may therefore
+// fence.
 func downOrImpaired(ids ...int) diagnosis {
 	return diagnosis{ids, []string{brokerDown, brokerImpaired}}
 }
@@ -99,7 +100,7 @@ func killBroker(s *zonedCluster, id int) diagnosis {
 	return downOrImpaired(id)
 }
 
-// replaceMachine leaves the old address silent for good, so that no peer ever gets a reset.
+// replaceMachine leaves the old address silent permanently, so that no peer ever gets a reset.
 func replaceMachine(s *zonedCluster, id int) diagnosis {
 	old := s.hostsOf(id)
 	network.Partition(s.t, old, s.otherHosts(id))

@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/test/internal/network"
 )
 
-// kafkaProperties give replication a port of its own, as Karst has, and let leaders return as soon.
+// kafkaProperties give replication its own port, as in Karst, and let preferred leaders return as
+// quickly as they do in Karst.
 const kafkaProperties = `process.roles=broker,controller
 node.id=%[1]d
 broker.rack=%[2]s
@@ -29,7 +30,8 @@ transaction.state.log.num.partitions=3
 leader.imbalance.check.interval.seconds=5
 `
 
-// quickJIT spares a small machine the optimizing compiler, whose work would lengthen the stalls.
+// quickJIT disables the optimizing compiler, whose work would lengthen the stalls on a small
+// machine.
 const quickJIT = "-XX:TieredStopAtLevel=1"
 
 type kafka struct {
@@ -89,7 +91,8 @@ func (k kafka) kill(id int) {
 func (kafka) peerPorts() []int                  { return []int{9093, 9095} }
 func (kafka) syncSetting() (name, value string) { return "flush.messages", "1" }
 
-// TestKafkaZoneFaultBaseline has one cluster for all cases, because Kafka takes long to start and to warm up.
+// TestKafkaZoneFaultBaseline measures the same faults on Apache Kafka. It has one cluster for all
+// cases, because Kafka takes long to start and to warm up.
 func TestKafkaZoneFaultBaseline(t *testing.T) {
 	needsJars(t)
 	s := startKafka(t)

@@ -78,7 +78,7 @@ func (k karst) kill(id int)                     { k.s.karst.Broker(id).Kill() }
 func (karst) peerPorts() []int                  { return []int{9093} }
 func (karst) syncSetting() (name, value string) { return "karst.durability", "fsync" }
 
-// What brokers log.
+// Texts in the brokers' logs.
 const (
 	logImpaired   = " is impaired" // a broker or a link
 	logFenced     = "broker is fenced"
@@ -104,15 +104,15 @@ func (s *zonedCluster) logged(since time.Time, texts ...string) (lines string) {
 	return lines
 }
 
-// The findings that name a fault.
+// The ids of the findings that report a fault.
 const (
 	brokerImpaired = "broker-impaired"
 	linkImpaired   = "link-impaired"
 	brokerDown     = "broker-down"
 )
 
-// diagnosis says how doctor must name a fault: by one of some findings, which may accuse only
-// some brokers.
+// diagnosis is how doctor must report a fault: with one of the findings, which may name only these
+// brokers.
 type diagnosis struct {
 	brokers  []int
 	findings []string
@@ -136,7 +136,7 @@ func (s *zonedCluster) expectHealthy(deadline time.Time) {
 // brokerOrRack matches the id of a broker, or a rack.
 var brokerOrRack = regexp.MustCompile(`\b(\d+|[abc])\b`)
 
-// expectDiagnosis asks doctor until it names the fault, and fails the test after the deadline.
+// expectDiagnosis runs doctor until it reports the fault, and fails the test after the deadline.
 func (s *zonedCluster) expectDiagnosis(b diagnosis, deadline time.Time) (named bool) {
 	s.t.Helper()
 	if s.karst == nil {

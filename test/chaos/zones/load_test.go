@@ -22,7 +22,7 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// The kinds of lanes. The first two also name their topics.
+// The kinds of timelines. The first two also name their topics.
 const (
 	writes       = "writes"
 	transactions = "transactions"
@@ -30,7 +30,7 @@ const (
 )
 
 const (
-	opInterval = 500 * time.Millisecond // the mean pause between the operations of a lane
+	opInterval = 500 * time.Millisecond // the mean time between the operations of a client
 	groups     = 9                      // one for each partition of __consumer_offsets
 )
 
@@ -47,7 +47,7 @@ type load struct {
 	running   sync.WaitGroup
 }
 
-// operation returns the broker that has answered it.
+// operation returns the broker that has responded to it.
 type operation func(context.Context, *client) (broker int, err error)
 
 func (s *zonedCluster) startLoad() {
@@ -94,7 +94,7 @@ func (l *load) repeat(c *client, into *timeline, op operation) {
 
 func (l *load) now() time.Duration { return time.Since(l.began) }
 
-// register gets a producer its id, unless it has one.
+// register sends InitProducerId, unless the producer already has an id.
 func (p *producer) register(ctx context.Context, c *client, at destination) error {
 	if p.id >= 0 {
 		return nil
@@ -137,7 +137,8 @@ func (l *load) writer(index int) operation {
 	}
 }
 
-// groupName gives names whose hashes follow each other, so that each has a partition of its own.
+// groupName returns names with consecutive hashes, so that each group has its own partition of
+// __consumer_offsets.
 func groupName(index int) string { return fmt.Sprint("g", index) }
 
 func (l *load) committer(index int) operation {

@@ -30,10 +30,12 @@ const (
 
 const kafkaColumn = "Kafka, 3 brokers"
 
-// cell is the place of a figure. The page has the rows and columns, and each cell has both sides.
+// cell is the position of a measurement in the page. The rows and columns must exist already, and
+// each cell has a value for both sides.
 type cell struct{ table, row, column, side string }
 
-// missedMark follows a figure in the log, but not on the page.
+// missedMark follows a measurement that missed its target. It appears in the log, but not on the
+// page.
 const missedMark = " (missed)"
 
 func marked(measurement string, missed bool) string {
@@ -43,7 +45,8 @@ func marked(measurement string, missed bool) string {
 	return measurement
 }
 
-// publish logs a figure, and with -page writes it. Several runs may share the page.
+// publish logs a measurement, and with -page writes it into the page. Several runs may share the
+// page.
 func publish(t *testing.T, at cell, measurement string) {
 	t.Logf("figure %q: %s", at, measurement)
 	if *pagePath == "" {

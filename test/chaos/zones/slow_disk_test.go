@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// slowDisk delays the syncs of a process. A seccomp filter stops only these calls, where strace would
-// slow down all of them.
+// slowDisk delays the syncs of a process. A seccomp filter intercepts only these system calls,
+// whereas strace would slow down all of them.
 type slowDisk struct{ delay atomic.Int64 }
 
 // The kernel's seccomp_notif and seccomp_notif_resp.

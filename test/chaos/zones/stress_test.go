@@ -17,10 +17,12 @@ import (
 	"github.com/karstlog/karst/test/internal/network"
 )
 
-// stressPeriod is how long a strain lasts at least: longer than it may take to name a slow broker.
+// stressPeriod is the minimum duration of a stress condition. It is longer than the detection of a
+// slow broker may take.
 const stressPeriod = detectionTarget + 5*time.Second
 
-// stressTrial is a strain that is no fault: nobody may be impaired, and the controller must stay.
+// stressTrial tests a condition that is not a fault: no broker may become impaired, and the
+// controller must not change.
 func stressTrial(stress func(s *zonedCluster, id int)) trial {
 	return func(s *zonedCluster, id int, note func(table, measurement string)) {
 		began := time.Now()
@@ -39,10 +41,11 @@ func farZone(s *zonedCluster, id int) {
 	s.expect(took >= roundTrip, "the zone is not far: a write takes %s", took)
 }
 
-// plainProducer is a producer whose batch can be sent many times.
+// plainProducer is not idempotent, so its batch can be sent many times.
 var plainProducer = producer{id: -1, epoch: -1, sequence: -1}
 
-// overload uses up the CPUs with batches that cost the brokers much, and clients and disks little.
+// overload saturates the CPUs with batches that are expensive for the brokers, but cheap for
+// clients and disks.
 func overload(s *zonedCluster, _ int) {
 	const topic = "flood"
 	usual := s.load.of(writes).median(samplePeriod)
@@ -71,8 +74,9 @@ func overload(s *zonedCluster, _ int) {
 	s.expect(took > 5*usual, "the brokers are not overloaded")
 }
 
-// reassignment gives a broker a new replica, which takes as long as a strain at 5 MB/s. Without a throttle,
-// that is all that the broker's network carries, so the copy fills its queue.
+// reassignment gives a broker a new replica, which takes stressPeriod at 5 MB/s. Without a
+// throttle, the broker's network is limited to that rate instead, so the replication fills the
+// network's queue.
 func reassignment(throttled bool) func(s *zonedCluster, id int) {
 	return func(s *zonedCluster, id int) {
 		to := partition{"moved", 0}

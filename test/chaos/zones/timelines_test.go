@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// timeline is the timeline of one client that repeats one operation.
+// timeline records the successes of one client that repeats one operation.
 type timeline struct {
 	kind  string
 	index int
@@ -19,7 +19,7 @@ type timeline struct {
 
 type success struct {
 	began, ended time.Time
-	broker       int // who answered; 0 if that is not judged
+	broker       int // the broker that responded; 0 if that is not checked
 }
 
 func (l *timeline) succeed(began time.Time, broker int) {
@@ -44,7 +44,7 @@ func (ls timelines) of(kind string) timelines {
 	return ls.where(func(l *timeline) bool { return l.kind == kind })
 }
 
-// stall is a time in which a lane had no success.
+// stall is a period in which a timeline has no success.
 type stall struct {
 	timeline *timeline
 	from     time.Time
@@ -83,7 +83,7 @@ func (ls timelines) longestStall(since time.Time) (longest stall) {
 	return longest
 }
 
-// progressedSince reports whether each lane has finished an operation that it began after since.
+// progressedSince reports whether each timeline has finished an operation that began after since.
 func (ls timelines) progressedSince(since time.Time) bool {
 	return !slices.ContainsFunc(ls, func(l *timeline) bool {
 		done := l.successes()
@@ -91,7 +91,8 @@ func (ls timelines) progressedSince(since time.Time) bool {
 	})
 }
 
-// lastLeaderChange returns when a lane was last answered by another broker than before, or else since.
+// lastLeaderChange returns the last time at which a response came from another broker than the one
+// before it. It returns since if there was no later change.
 func (ls timelines) lastLeaderChange(since time.Time) time.Time {
 	for _, l := range ls {
 		done := l.successes()
@@ -104,8 +105,8 @@ func (ls timelines) lastLeaderChange(since time.Time) time.Time {
 	return since
 }
 
-// median watches for a period and returns how long an operation took: the period, if none ended.
-// Each lane counts once, or else the fast ones would outvote the slow.
+// median observes for a period, and returns the median duration of an operation, or the period if
+// none ended. Each timeline has the same weight, because the fast ones would otherwise dominate.
 func (ls timelines) median(period time.Duration) time.Duration {
 	since := time.Now()
 	time.Sleep(period)
@@ -131,5 +132,5 @@ func (ls timelines) median(period time.Duration) time.Duration {
 
 func seconds(d time.Duration) string { return fmt.Sprintf("%.1f", d.Seconds()) }
 
-// logTime writes a time as the brokers' logs do.
+// logTime formats a time as the brokers' logs do.
 func logTime(at time.Time) string { return at.Format("15:04:05.000") }

@@ -14,31 +14,35 @@ import (
 	"github.com/karstlog/karst/test/internal/network"
 )
 
-// The aims.
+// The targets.
 const (
 	zoneTarget      = 5 * time.Second  // for the stall when a zone is lost
 	linkTarget      = 10 * time.Second // for the stall when a link or a port fails
-	restartTarget   = 3 * time.Second  // from a broker's start until it serves
+	restartTarget   = 3 * time.Second  // from a broker's startup until it serves clients
 	detectionTarget = 30 * time.Second
 )
 
 const (
 	// stallThreshold is the longest time between two successes that does not count as a stall.
 	stallThreshold = 2 * time.Second
-	// A broker is taken back this long after the evidence has ceased, unless it has relapsed.
+	// An impaired broker is reinstated this long after the evidence has ceased, unless it was
+	// impaired repeatedly.
 	cutProbation, slowProbation = 10 * time.Second, 30 * time.Second
-	// stablePeriod outlasts a probation, so that it shows a broker which is taken back despite its fault.
+	// stablePeriod is longer than a probation, so that it reveals a broker that is reinstated
+	// despite its fault.
 	stablePeriod = cutProbation + 2*time.Second
-	// rejoinTime is for the evidence to cease, for replicas to catch up, and for leaders to return.
+	// rejoinTime allows for the evidence to cease, for replicas to catch up, and for leaderships to
+	// return.
 	rejoinTime = 20 * time.Second
 	// samplePeriod is how long a median is measured.
 	samplePeriod = 6 * time.Second
 )
 
-// trial does something to a broker, judges the cluster, and gives its figures to the page.
+// trial applies a fault to a broker, checks the cluster's reaction, and passes its measurements to
+// note.
 type trial func(s *zonedCluster, id int, note func(table, measurement string))
 
-// outageTrial is a fault that stops clients until the cluster has worked round it.
+// outageTrial tests a fault that stalls clients until the cluster has failed over.
 func outageTrial(target time.Duration, f fault) trial {
 	return func(s *zonedCluster, id int, note func(table, measurement string)) {
 		expected := f(s, id)
@@ -71,7 +75,8 @@ func (s *zonedCluster) expectStalls(since time.Time, target time.Duration) (meas
 	return measurement, s.karst != nil && longest.length > target
 }
 
-// expectRecovery ends the faults, and waits until the cluster has taken all brokers back by itself.
+// expectRecovery ends the faults, and waits until the cluster has automatically reinstated all
+// brokers.
 func (s *zonedCluster) expectRecovery(probation, stallTarget time.Duration) time.Duration {
 	s.t.Helper()
 	s.logf("the fault ends")
@@ -87,8 +92,8 @@ func (s *zonedCluster) expectRecovery(probation, stallTarget time.Duration) time
 	return took
 }
 
-// restartTrial starts a broker again when Raft's pauses between attempts have grown long. Its figure
-// includes the recovery of the logs, which are small.
+// restartTrial restarts a broker once Raft's retry backoff has grown long. The measurement includes
+// the recovery of the logs, which are small.
 func restartTrial(f fault) trial {
 	return func(s *zonedCluster, id int, note func(table, measurement string)) {
 		f(s, id)
@@ -112,9 +117,9 @@ func restartTrial(f fault) trial {
 	}
 }
 
-// slowdownTrial is a fault that slows down one kind of operation. Of the writes, only those count that
-// have a replica on the broker. The zones are 10 ms apart, so that the usual latency is the
-// network's, and not the noise of a busy machine.
+// slowdownTrial tests a fault that slows down one kind of operation. Writes count only if their
+// partition has a replica on the broker. The zones are 10 ms apart, so that the network determines
+// the normal latency, rather than the noise of a busy machine.
 func slowdownTrial(kind string, f fault) trial {
 	return func(s *zonedCluster, id int, note func(table, measurement string)) {
 		for _, one := range []int{id, s.counterpart(id), s.counterpart(s.counterpart(id))} {
@@ -136,7 +141,7 @@ func slowdownTrial(kind string, f fault) trial {
 		} else if s.karst != nil {
 			note(detectionTable, marked("> 30", true))
 		}
-		time.Sleep(2 * stallThreshold) // for the handover
+		time.Sleep(2 * stallThreshold) // for the leadership transfer
 		settled := time.Now()
 		now := affected.median(stablePeriod)
 		s.logf("the median of the %s is %s, and was %s", kind, now, usual)
@@ -163,8 +168,8 @@ func withFsync(run trial) trial {
 	}
 }
 
-// repeatedFaultTrial closes a port three times. The second probation is twice as long, and a restart spares
-// the broker the third.
+// repeatedFaultTrial blocks a port three times. The second probation is twice as long as the first,
+// and a restart skips the third.
 func repeatedFaultTrial(s *zonedCluster, id int, _ func(table, measurement string)) {
 	impair := func() {
 		expected := dropPort(s, id)

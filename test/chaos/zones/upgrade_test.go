@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// TestUpgradeOfNineBrokersToleratesZoneFaults upgrades under load, loses a zone and a link, goes back, and does the
-// first two again.
+// TestUpgradeOfNineBrokersToleratesZoneFaults upgrades a cluster under load, and tests the loss of
+// a zone and of a link. It then rolls back, and repeats the upgrade and the faults.
 func TestUpgradeOfNineBrokersToleratesZoneFaults(t *testing.T) {
 	t.Parallel()
 	released := proc.PreviousRelease(t)
@@ -31,7 +31,7 @@ func TestUpgradeOfNineBrokersToleratesZoneFaults(t *testing.T) {
 	s.readBack()
 }
 
-// rollingRestart is the rolling restart of the manual.
+// rollingRestart follows the manual's procedure.
 func (s *zonedCluster) rollingRestart(binary string, level metadata.Level) {
 	s.logf("rolling to level %d", level)
 	began := time.Now()

@@ -125,7 +125,8 @@ func TestKarstToleratesZoneFaults(t *testing.T) {
 	}
 }
 
-// TestOverloadImpairsNoBroker takes the whole machine, so it runs alone.
+// TestOverloadImpairsNoBroker uses the whole machine, so it does not run in parallel with other
+// tests.
 func TestOverloadImpairsNoBroker(t *testing.T) {
 	for _, set := range sets {
 		t.Run(set.name, func(t *testing.T) {

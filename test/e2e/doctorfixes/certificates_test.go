@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// One broker has a listener for each fault, so that it needs only one restart.
+// One broker has a separate listener for each certificate problem, so that it needs only one
+// restart.
 func TestCertificateFindingsAreFixedByRenewal(t *testing.T) {
 	testkit.SlowParallel(t)
 	years, ending := certstest.ValidDays(-700, 700), certstest.ValidDays(-700, 20)
@@ -58,7 +59,7 @@ func TestCertificateFindingsAreFixedByRenewal(t *testing.T) {
 		}
 		s.must(app.Close())
 		connect(ca.Issue("app", years))
-		// The finding stays for some seconds, which these use.
+		// The finding persists for a few seconds, during which these checks run.
 		s.ApplyDoctorFixWith("certificate-expired", replacing("of listener B", expired, ca.Issue("k").KeyStore()))
 		s.AwaitHealth()
 		s.ApplyDoctorFixWith("certificate-invalid", replacing("serverAuth", invalid, ca.Issue("k").KeyStore()))

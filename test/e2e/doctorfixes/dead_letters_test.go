@@ -16,7 +16,7 @@ const (
 	createLetters = "topic create dlq.jobs -p 1 -c errors.deadletterqueue.group.enable=true"
 )
 
-// outputAndStatus returns all that a command line prints, and its status.
+// outputAndStatus returns everything that a command line prints, and its exit status.
 func (s testCluster) outputAndStatus(line string) string {
 	s.t.Helper()
 	return s.MustShell("(" + line + "\n) 2>&1; echo status $?")

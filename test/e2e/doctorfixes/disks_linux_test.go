@@ -39,12 +39,14 @@ func (s testCluster) fill() {
 	}
 }
 
-// A disk that other files fill, as on a laptop, is unhealthy only while it refuses producers.
+// A disk that other files have filled, as on a laptop, is unhealthy only while the broker rejects
+// writes to it.
 func TestDiskFilledByOtherFilesIsUnhealthyOnlyWhileWritesFail(t *testing.T) {
 	testkit.SlowParallel(t)
 	dir := diskOf(t, "64m")
 	s := startCluster(t, 1, "log.dirs="+dir)
-	// A download goes on while doctor looks, so the first finding is about a half-empty disk's growth.
+	// A download is in progress while the doctor runs, so the first finding is about the growth of
+	// a half-empty disk.
 	film := filepath.Dir(dir) + "/film"
 	s.MustShell("head -c 30M /dev/zero >" + film)
 	download := exec.CommandContext(t.Context(), "sh", "-c",

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// withOwnRetention is an OffsetCommit request of the last version that has a retention.
+// withOwnRetention is an OffsetCommit request of the last version that has a retention field.
 type withOwnRetention struct{ *kmsg.OffsetCommitRequest }
 
 func (withOwnRetention) MaxVersion() int16 { return 4 }
@@ -35,7 +35,7 @@ func TestExpiringOffsetsAreKept(t *testing.T) {
 	s.awaitNoFindings()
 }
 
-// Only broker 1 has the right settings. It leads neither the partitions nor the cluster.
+// Only broker 1 has the correct settings. It is neither a partition leader nor the controller.
 func TestBrokersWithMissingSettingsDeleteNoBackup(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3, "karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0",

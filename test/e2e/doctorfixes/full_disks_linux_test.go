@@ -20,7 +20,8 @@ func randomRecord(topic string, i int) *kgo.Record {
 	return &kgo.Record{Topic: topic, Partition: int32(i % 3), Key: fmt.Append(nil, i%6), Value: value}
 }
 
-// consumeAndCommit reads in a group until it has seen n different records of a topic, and commits.
+// consumeAndCommit consumes in a group until it has seen n different records of a topic, and
+// commits.
 func (s testCluster) consumeAndCommit(ctx context.Context, group, topic string, n int) {
 	s.t.Helper()
 	cl := s.client(kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(),
@@ -35,7 +36,8 @@ func (s testCluster) consumeAndCommit(ctx context.Context, group, topic string, 
 	cl.LeaveGroup()
 }
 
-// Each disk also holds its broker's metadata log, and no group has run before they are full.
+// Each disk also holds its broker's metadata log, and no consumer group has run before the disks
+// are full.
 func TestClusterRecoversWhenAllThreeDisksAreFull(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := testCluster{proc.NewClusterOf(t, 3, func(int) proc.Options {
@@ -66,7 +68,8 @@ func TestClusterRecoversWhenAllThreeDisksAreFull(t *testing.T) {
 			case <-time.After(time.Second):
 			}
 			s.must(ctx.Err())
-			// With less in it, the disk is full only until the table has been compacted.
+			// With less data in the compacted topic, the disk would be full only until the next
+			// compaction.
 			if found, _, _ := s.Findings("dir-full"); len(found) == 3 && written*50_000 > 56<<20 {
 				return true
 			}

@@ -1,7 +1,9 @@
-// Package doctorfixes tests that the fixes of `kctl doctor` work. Each test brings a state about on
-// broker processes, follows the fix as it is printed, and goes on as the user would.
+// Package doctorfixes tests that the fixes suggested by `kctl doctor` work. Each test causes a
+// problem on broker processes, runs the fix exactly as it is printed, and continues as a user
+// would.
 //
-// The names are those that a command line takes worst: "-a.b" looks like a flag and like a pattern.
+// The tests use the names that are hardest to pass on a command line: "-a.b" looks like both a flag
+// and a regular expression.
 package doctorfixes
 
 import (
@@ -18,13 +20,13 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
 
-// testCluster is a cluster and its operator.
+// testCluster is a cluster of broker processes, with helpers that act as its operator.
 type testCluster struct {
 	*proc.Cluster
 	t *testing.T
 }
 
-// newCluster makes n brokers and does not start them.
+// newCluster creates n brokers without starting them.
 func newCluster(t *testing.T, n int, settings ...string) testCluster {
 	t.Helper()
 	quick := []string{"offsets.topic.num.partitions=1", "log.retention.check.interval.ms=100"}
@@ -62,7 +64,7 @@ func (s testCluster) await(line, text string) {
 	})
 }
 
-// restart starts a broker again, with further settings.
+// restart restarts a broker with additional settings.
 func (s testCluster) restart(id int, settings ...string) {
 	s.t.Helper()
 	b := s.Broker(id)
@@ -89,10 +91,11 @@ func (s testCluster) awaitRecords(topic, words string) {
 	})
 }
 
-// hostDependentFindings are the findings that depend on where the tests run.
+// hostDependentFindings are the findings that depend on the machine that runs the tests.
 var hostDependentFindings = []string{"listener-loopback", "disk-filling", "clock-skew"}
 
-// awaitNoFindings waits until doctor finds nothing but these ids, so a fix has caused no other finding.
+// awaitNoFindings waits until the doctor reports no findings other than these ids, which shows that
+// a fix has caused no new finding.
 func (s testCluster) awaitNoFindings(but ...string) {
 	s.t.Helper()
 	testkit.AwaitCostly(s.t, func() error {
@@ -113,7 +116,7 @@ func (s testCluster) requireText(got, want string) {
 	}
 }
 
-// oddDirectory has a name that a shell would take apart.
+// oddDirectory returns a directory whose name needs shell quoting.
 func oddDirectory(t *testing.T) string { return oddDirectoryIn(t, t.TempDir()) }
 
 func oddDirectoryIn(t *testing.T, parent string) string {
@@ -125,7 +128,7 @@ func oddDirectoryIn(t *testing.T, parent string) string {
 	return dir
 }
 
-// fillPlaceholders puts the user's values in the place of a fix's words in capitals.
+// fillPlaceholders replaces the uppercase placeholders in a finding's fix with the user's values.
 func fillPlaceholders(f proc.Finding, wordsAndValues ...string) proc.Finding {
 	f.Fix = strings.NewReplacer(wordsAndValues...).Replace(f.Fix)
 	return f

@@ -13,7 +13,7 @@ import (
 // holeTopics are named after what they lose: a segment, or the partition's directory.
 var holeTopics = []string{"-first", "second", "all"}
 
-// fillForHoles gives each of holeTopics the records "a b c", in a segment each.
+// fillForHoles writes the records "a b c" to each of holeTopics, one record per segment.
 func (s testCluster) fillForHoles() {
 	for _, topic := range holeTopics {
 		s.kctl("topic create -c segment.ms=1 -- " + topic)
@@ -21,7 +21,8 @@ func (s testCluster) fillForHoles() {
 	}
 }
 
-// loseAndRepair damages holeTopics, and follows the advice, which must first name another copy.
+// loseAndRepair corrupts holeTopics and follows the doctor's advice, which must first point to
+// another copy of the records.
 func (s testCluster) loseAndRepair(otherCopy string) {
 	s.t.Helper()
 	b := s.Broker(1)
@@ -166,7 +167,7 @@ func TestLogOfAnAbandonedDirectoryIsReportedAndKept(t *testing.T) {
 	s.ApplyDoctorFix("stray-logs")
 }
 
-// The filler of a lost directory has no leader epoch.
+// The filler batch that replaces the records of a lost directory has no leader epoch.
 func TestNewReplicaReplicatesAHoleAndLeads(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3)

@@ -23,7 +23,7 @@ func (s testCluster) client(more ...kgo.Opt) *kgo.Client {
 	return cl
 }
 
-// segments lists the files with the records of partition 0, in whichever directory below root.
+// segments lists the segment files of partition 0 in any directory below root.
 func (s testCluster) segments(root, topic string) []string {
 	s.t.Helper()
 	found, err := filepath.Glob(filepath.Join(root, "*", topic+"-0", "*.log"))
@@ -79,7 +79,7 @@ func TestFutureTimestampsBlockRetention(t *testing.T) {
 		return cl.ProduceSync(t.Context(), r).FirstErr()
 	}
 	s.must(produce(1, "kept", 0))
-	// The record was two hours ahead when it was written, two hours ago.
+	// The record's timestamp was two hours in the future when it was written, two hours ago.
 	s.must(produce(0, "held", 0))
 	s.backdate("-t")
 
@@ -103,12 +103,13 @@ func (s testCluster) backdate(topic string) {
 	b.Start()
 }
 
-// produceV11 is a Produce request too old to add its partition to a transaction.
+// produceV11 is a Produce request of a version that is too old to add its partition to a
+// transaction.
 type produceV11 struct{ *kmsg.ProduceRequest }
 
 func (produceV11) MaxVersion() int16 { return 11 }
 
-// leaveHangingTxn writes a record in a transaction that no coordinator knows.
+// leaveHangingTxn writes a record in a transaction that no coordinator knows about.
 func (s testCluster) leaveHangingTxn(topic string, producer int64) {
 	s.t.Helper()
 	build := batch.NewBuilder(batch.BuilderOptions{HasProducer: true, ProducerID: producer, Transactional: true})
@@ -134,7 +135,8 @@ func TestHangingTransactionIsEnded(t *testing.T) {
 	s.ApplyDoctorFix("hanging-transaction", "txn commit")
 	s.awaitRecords("-t", "open a")
 
-	// In a compacted topic it also holds the cleaner, whose finding leads to the same commands.
+	// In a compacted topic, a hanging transaction also blocks the log cleaner, whose finding
+	// suggests the same commands.
 	s.kctl("topic create -c cleanup.policy=compact -c segment.ms=1 -- -table")
 	s.leaveHangingTxn("-table", 2)
 	testkit.Eventually(t, "the transaction's segment is closed", func() bool {

@@ -20,7 +20,8 @@ func TestOverlyBroadMirroredACLsAreAcceptedOrDeleted(t *testing.T) {
 	here.await("mirror create --from "+source.Broker(1).Addr+" -- -old", "")
 	here.await("acl list", "$ann's")
 
-	// A filter leaves the mirror with the ACLs that an earlier release would have copied for it.
+	// With a filter, the mirror is left with the ACLs that an earlier release would have mirrored
+	// for it.
 	here.kctl("mirror alter --topics -a.b -- -old")
 	here.ApplyDoctorFix("mirror-wide-acls", "mirror alter")
 	here.kctl("mirror alter -c acls.include= -- -old")

@@ -49,7 +49,7 @@ func (s testCluster) runCommands(missing []kctlmsg.MissingItem) {
 	}
 }
 
-// writeBytes writes a value more often than one sample has records.
+// writeBytes writes a value more times than there are records in one sample.
 func (s testCluster) writeBytes(topic, value string) {
 	s.t.Helper()
 	producer, err := kgo.NewClient(kgo.SeedBrokers(s.Broker(1).Addr), kgo.DefaultProduceTopic(topic))

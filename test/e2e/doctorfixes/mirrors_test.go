@@ -7,7 +7,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// startMirror copies two topics with the record "a". As a pattern, the first name matches both.
+// startMirror mirrors two topics that each have the record "a". Read as a regular expression, the
+// first name matches both.
 func startMirror(t *testing.T) (source, here testCluster) {
 	t.Helper()
 	testkit.SlowParallel(t)
@@ -21,7 +22,7 @@ func startMirror(t *testing.T) (source, here testCluster) {
 	return source, here
 }
 
-// requireMirroring fails unless the mirror brings one more record of a topic.
+// requireMirroring fails the test unless the mirror replicates one more record of a topic.
 func requireMirroring(source, here testCluster, topic, before string) {
 	source.t.Helper()
 	source.write(topic, "more")
@@ -61,7 +62,7 @@ func TestPausedMirrorResumes(t *testing.T) {
 	requireMirroring(source, here, "-a.b", "a more")
 	here.awaitNoFindings()
 
-	// No resume brings back a topic that the mirror does not select.
+	// Resuming a mirror does not bring back a topic that the mirror does not select.
 	here.kctl("mirror alter --topics -axb -- -old")
 	here.ApplyDoctorFix("mirror-paused", "failover")
 	here.write("-a.b", "own")

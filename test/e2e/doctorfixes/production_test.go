@@ -16,7 +16,7 @@ func TestBrokerGrowsIntoAClusterWithThreeReplicas(t *testing.T) {
 	s := startCluster(t, 1)
 	s.kctl("topic create -p 3 -- -a.b")
 	s.write("-a.b", "a")
-	s.awaitNoFindings() // without the flag, doctor asks for none of this
+	s.awaitNoFindings() // without the flag, the doctor requires none of this
 	s.ApplyDoctorFixWith("small-cluster", func(f proc.Finding) {
 		s.requireText(f.Fix, "add 2 brokers with --join")
 		s.Add(2).Start()
@@ -51,7 +51,7 @@ func TestClusterIsMadeReadyForProduction(t *testing.T) {
 		t.Fatalf("status %d:\n%s", status, out)
 	}
 
-	// One rolling restart serves the three fixes that need one.
+	// One rolling restart applies all three fixes that need a restart.
 	s.requireText(s.AwaitFinding("no-backups").Fix, "set karst.store and karst.store.key")
 	store := append(storeSettings(t.TempDir()), "karst.store.key="+strings.Repeat("5a", 32))
 	s.ApplyDoctorFixWith("no-memory-limit", func(memory proc.Finding) {

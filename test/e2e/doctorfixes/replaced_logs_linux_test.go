@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// missTombstone fills the compacted topic table on the brokers 1 and 2. It stops broker 2, and
-// returns when the leader has removed a tombstone, so that broker 2 will have to copy the log again.
+// missTombstone fills the compacted topic "table" on brokers 1 and 2. It stops broker 2, and
+// returns when the leader has removed a tombstone, so that broker 2 will have to rebuild its log.
 func (s testCluster) missTombstone(keys int) {
 	s.kctl("topic create table -p 1 -r 2 -c cleanup.policy=compact -c min.insync.replicas=1 -c segment.bytes=1048576")
 	s.kctl("partition reassign table --to 1,2 --wait --yes")

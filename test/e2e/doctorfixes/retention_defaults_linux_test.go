@@ -21,7 +21,7 @@ func startOnSmallDisks(t *testing.T, n int, settings ...string) testCluster {
 	return s
 }
 
-// produceOldRecords writes records that are three days old to the first partition of t.
+// produceOldRecords writes records that are three days old to the first partition of the topic t.
 func (s testCluster) produceOldRecords(megabytes int) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
@@ -34,7 +34,8 @@ func (s testCluster) produceOldRecords(megabytes int) {
 	}
 }
 
-// fillBeyondReserve leaves the small disks of three brokers below their reserve.
+// fillBeyondReserve fills the small disks of three brokers until their free space is below the
+// reserve.
 func (s testCluster) fillBeyondReserve() {
 	s.t.Helper()
 	s.kctl("topic create t --assignments 0:1,2,3")

@@ -12,8 +12,8 @@ import (
 
 const gossipKey = "AAAAAAAAAAAAAAAAAAAAAA=="
 
-// A broker is secured finding by finding. Its ports must be open to other machines for that, but
-// only this one connects. kctl keeps a listener of its own on loopback.
+// A broker is secured one finding at a time. Its ports must be open to other machines for the
+// findings to appear, but only this machine connects. kctl keeps its own listener on loopback.
 func TestOpenBrokerIsSecured(t *testing.T) {
 	testkit.SlowParallel(t)
 	const open = "0.0.0.0:0"

@@ -18,8 +18,8 @@ var quickShares = []string{
 	"group.share.min.heartbeat.interval.ms=100", "group.share.heartbeat.interval.ms=100",
 }
 
-// work joins a share group for n deliveries of the topic jobs, and returns their values. It
-// releases the jobs that begin with failing.
+// work joins a share group for n deliveries from the topic "jobs", and returns their values. It
+// releases the jobs that have the prefix failing.
 func (s testCluster) work(group string, n int, failing string) string {
 	s.t.Helper()
 	cl, err := kgo.NewClient(kgo.SeedBrokers(s.Bootstrap()...), kgo.ShareGroup(group), kgo.ConsumeTopics("jobs"),

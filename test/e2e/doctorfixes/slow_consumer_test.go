@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// A consumer that fetches far ahead commits each jump long after the log start has moved on.
+// A consumer that prefetches a lot commits each skip long after the log start offset has advanced.
 func TestAllRecordsLostByASlowConsumerAreCounted(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1)

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// storeSettings make backups only on request.
+// storeSettings configure an object store in which backups are made only on request.
 func storeSettings(dir string) []string {
 	return []string{
 		"karst.store=file://" + dir, "karst.backup.interval.ms=0", "remote.log.manager.task.interval.ms=100",
@@ -19,7 +19,8 @@ func storeSettings(dir string) []string {
 	}
 }
 
-// hideObjects moves the objects with a suffix out of a store. mend brings them back.
+// hideObjects moves the objects with a suffix out of a store, and returns a function that puts them
+// back.
 func (s testCluster) hideObjects(store, suffix string) (putObjectsBack func()) {
 	s.t.Helper()
 	hidden := map[string][]byte{}
@@ -210,7 +211,7 @@ func TestLostObjectsAreRepairedOrAbandoned(t *testing.T) {
 	}
 	s.ApplyDoctorFix("archive-lost")
 	s.ApplyDoctorFixWith("backup-damaged", func(f proc.Finding) {
-		s.RunFixCommands(f) // makes a good backup, after which the damaged one is only a warning
+		s.RunFixCommands(f) // makes a good backup, after which the corrupt one is only a warning
 		s.ApplyDoctorFix("backup-damaged", "backup delete")
 	})
 	s.kctl("backup verify --deep")
@@ -234,8 +235,8 @@ func TestLostObjectsAreRepairedOrAbandoned(t *testing.T) {
 	s.awaitNoFindings()
 }
 
-// The repair cannot tell that a log is tiered if its directory is gone. The records that were not
-// uploaded are lost, and readers must get past them at once.
+// If a log's directory is gone, the repair cannot know that the log is tiered. The records that
+// were not uploaded are lost, and consumers must skip them without delay.
 func TestRepairKeepsTieredRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1, append(storeSettings(t.TempDir()), "log.retention.check.interval.ms=100")...)

@@ -25,8 +25,8 @@ func (s testCluster) keepReading() (stop func()) {
 	return cl.Close
 }
 
-// requireStuck demands that health fails, and that a read ends with the records before the loss and
-// with its cause.
+// requireStuck checks that the health check fails, and that a consumer returns the records before
+// the loss and then exits with the cause.
 func (s testCluster) requireStuck(records, cause string, flags ...string) {
 	s.t.Helper()
 	s.AwaitFinding("readers-stuck")

@@ -36,7 +36,7 @@ func TestTopicSettingAndReplicationFindingsAreFixed(t *testing.T) {
 	s.awaitNoFindings("two-replicas")
 	s.await("partition list -o go={{.replicas|len}} -- -single", "2\n3\n")
 
-	// Kafka's way to forget a broker leaves its replicas in the partitions.
+	// Unregistering a broker through Kafka's API leaves its replicas assigned to the partitions.
 	s.Broker(3).Stop()
 	s.await("kafka-cluster unregister --id 3 --bootstrap-server "+s.Broker(1).Addr, "")
 	s.ApplyDoctorFix("too-few-brokers")
@@ -73,7 +73,8 @@ func TestNewBrokerGetsItsShareOfReplicas(t *testing.T) {
 	s.awaitRecords("t", "a b")
 }
 
-// The follower is dead, so the high watermark stays behind the records that acks=1 lets in.
+// The follower is dead, so the high watermark stays behind the records that are written with
+// acks=1.
 func TestRetentionWaitsForAReplica(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3)
@@ -99,7 +100,7 @@ func TestUndoingADrainRestoresMinISR(t *testing.T) {
 	s.awaitRecords("t", "a")
 }
 
-// No advice brings these records back, but the operator must learn that they are gone.
+// No fix can restore these records, but the operator must be notified that they are lost.
 func TestEmptyBrokerReportsTheRecordsLostWithItsDisk(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3)

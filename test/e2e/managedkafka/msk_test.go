@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// atMSK begins a script in which msk runs kctl with the source's login.
+// atMSK begins a script in which the function msk runs kctl with the source's credentials.
 const atMSK = `msk() { KCTL_BOOTSTRAP_SERVER= kctl "$@" --command-config source.properties; }
 	`
 

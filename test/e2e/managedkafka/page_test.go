@@ -1,4 +1,5 @@
-// Package managedkafka follows docs/migration.md through imitations of hosted Kafka services.
+// Package managedkafka follows docs/migration.md with fakes of managed Kafka services as the
+// source.
 package managedkafka
 
 import (
@@ -46,14 +47,14 @@ var services = []service{
 	{"Aiven", managedkafka.Aiven, "SCRAM-SHA-512", "mirror", true, `shop\\`},
 }
 
-// migration is a reader of the page, with a rented cluster and a Karst.
+// migration plays a user who follows the page, with a managed source cluster and a Karst cluster.
 type migration struct {
 	*testing.T
 	service
 	iam           *managedkafka.IAM
 	home          string
 	source, karst *proc.Broker
-	registry      string // the URL without a login; empty for the source's own
+	registry      string // the URL without credentials; empty for the source's own
 	orders        int    // how many have been written
 }
 
@@ -64,7 +65,7 @@ func TestMigrationGuideWithEachFakeService(t *testing.T) {
 		t.Fatal(err)
 	}
 	page, _, _ := strings.Cut(string(text), "\n## Import a stopped broker\n")
-	// The page asks for these changes if the source needs a login.
+	// The page requires these changes if the source needs authentication.
 	const authFlag = "--mirror-config source.properties"
 	page = strings.NewReplacer("--from kafka1:9092,kafka2:9092", authFlag, "k1:9092", "$KARST",
 		"mirror verify old", "mirror verify old "+authFlag, "mirror back old", "mirror back old "+authFlag,
@@ -107,7 +108,7 @@ func (m *migration) follow(page string) {
 		case has("--freeze --dry-run") && ownCutOver != "":
 			m.wantMatch(m.sh(block+" || echo status $?"), "(?s)freez.*status 7")
 		case strings.HasSuffix(block, "--freeze"):
-			m.writeOrders("at_source") // a new version, after the registry's first copy
+			m.writeOrders("at_source") // a new version, after the registry was first copied
 			m.read(billing, 2)
 			billing.Close()
 			m.sh(cmp.Or(ownCutOver, block) + "\n" + takeSchemas)
@@ -128,11 +129,11 @@ func (m *migration) follow(page string) {
 	}
 }
 
-// checkMigrated compares the clusters, and lets the clients go on in Karst.
+// checkMigrated compares the clusters, and lets the clients continue in Karst.
 func (m *migration) checkMigrated() {
 	m.wantEqual(4, 1)
 	m.wantMatch(m.sh("kctl schema config orders-value"), "FULL")
-	m.karst.Stop() // the gap above the source's four ids must outlast a restart
+	m.karst.Stop() // the gap above the source's four ids must survive a restart
 	m.karst.Start()
 	m.writeOrders("kctl")
 	m.wantMatch(m.sh("kctl schema list orders-value"), `\b10005\b`)
@@ -174,7 +175,7 @@ func (m *migration) writeOrders(kctl string) {
 	m.orders += 3
 }
 
-// startBilling returns a member that stays in its group until the cut-over.
+// startBilling returns a consumer that stays in its group until the cutover.
 func (m *migration) startBilling() *kgo.Client {
 	cl, err := kgo.NewClient(kgo.SeedBrokers(m.source.Addr), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"),
 		kgo.DisableAutoCommit())
@@ -205,7 +206,7 @@ func startMigration(t *testing.T, s service) *migration {
 	saslAddr := proc.FreeAddrs(t)[0]
 	m.source.Listeners = "PLAINTEXT://" + m.source.Addr + ",SASL_PLAINTEXT://" + saslAddr
 	authFlag := "sasl.username=" + s.user + "\nsasl.password=canary"
-	if s.mechanism == "AWS_MSK_IAM" { // the imitation checks this login itself
+	if s.mechanism == "AWS_MSK_IAM" { // the fake checks these credentials itself
 		s.imitation.IAM, saslAddr = m.iam, m.source.Addr
 		authFlag = "sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required;"
 	}
@@ -230,7 +231,7 @@ func startMigration(t *testing.T, s service) *migration {
 	return m
 }
 
-// startRegistry starts one outside the cluster, behind TLS and a password.
+// startRegistry starts a schema registry outside the cluster, behind TLS and a password.
 func (m *migration) startRegistry() {
 	b := proc.New(m.T, proc.Options{})
 	b.Start()

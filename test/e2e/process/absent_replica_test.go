@@ -26,7 +26,8 @@ const (
 
 var eagerCompaction = []string{"delete.retention.ms=200", "segment.ms=100", "min.cleanable.dirty.ratio=0.001"}
 
-// absentReplica is a cluster whose broker 3 misses tombstones and markers. Each topic has one partition.
+// absentReplica is a cluster whose broker 3 misses tombstones and markers while it is down. Each
+// topic has one partition.
 type absentReplica struct {
 	*testing.T
 	c      *proc.Cluster
@@ -79,7 +80,7 @@ func (a *absentReplica) lead(brokers ...int32) {
 	}
 	_, err := admin.AlterPartitionAssignments(within(a.T), order)
 	a.must(err)
-	for _, id := range brokers { // a former leader takes writes until it has learnt of the election
+	for _, id := range brokers { // a former leader accepts writes until it learns of the election
 		testkit.Eventually(a, fmt.Sprint("broker ", id, " sees all in sync and the leader ", brokers[0]), func() bool {
 			_, _ = admin.ElectLeaders(within(a.T), kadm.ElectPreferredReplica, partitions) // fails while out of sync
 			all, err := (&kmsg.MetadataRequest{}).RequestWith(within(a.T), a.cl.Broker(int(id)))
@@ -201,7 +202,8 @@ func (a *absentReplica) missEverything() {
 	a.must(twice.EndTransaction(within(a.T), kgo.TryCommit))
 }
 
-// requireTables makes broker 3 the leader of what missEverything wrote.
+// requireTables makes broker 3 the leader of the topics that missEverything wrote, and checks their
+// contents.
 func (a *absentReplica) requireTables() {
 	a.Helper()
 	a.lead(3, 1, 2)
@@ -225,7 +227,8 @@ func TestReplicaThatMissedTombstonesAndMarkersIsRebuilt(t *testing.T) {
 	a.requireTables()
 	testkit.Eventually(t, "the old logs are deleted", func() bool { return a.strays() == 0 })
 
-	// Broker 3 has removed nothing itself. It leads a follower that is away since before the removal.
+	// Broker 3 has removed nothing itself. It leads a follower that has been down since before the
+	// removal.
 	a.topics = nil
 	a.add("inherited")
 	a.put(a.cl, "inherited", "k", []byte("v"))
@@ -252,7 +255,7 @@ func TestReplicaThatMissedTombstonesAndMarkersIsRebuilt(t *testing.T) {
 	}
 }
 
-// The copy takes ten times delete.retention.ms, and keys are deleted all the while.
+// The rebuild takes ten times delete.retention.ms, and keys are deleted throughout.
 func TestSlowRebuildOfACompactedLogFinishes(t *testing.T) {
 	testkit.Slow(t)
 	a := newAbsentReplica(t, proc.Binary(t))
@@ -281,12 +284,13 @@ func TestSlowRebuildOfACompactedLogFinishes(t *testing.T) {
 		all, err := (&kmsg.MetadataRequest{}).RequestWith(within(t), a.cl)
 		return err == nil && len(all.Topics[0].Partitions[0].ISR) == 3
 	})
-	// A pass that had begun before the follower came can make it start once more.
+	// A compaction pass that began before the follower returned can restart the rebuild once more.
 	if n := strings.Count(b.Log(), "moving its log aside and replicating it again"); n < 1 || n > 3 || !keptOldLog {
 		t.Errorf("it started %d times; the old log was kept meanwhile: %v", n, keptOldLog)
 	}
 	a.lead(3, 1, 2)
-	// A reader misses a tombstone if compaction overtakes it. A key that the copy has kept stays.
+	// A consumer misses a tombstone if compaction overtakes it. A key that the rebuilt replica has
+	// kept stays.
 	testkit.Eventually(t, "broker 3 has exactly the keys that were not deleted", func() bool {
 		return maps.Equal(a.tables(), want)
 	})

@@ -31,16 +31,16 @@ const (
 // eachLeads are orders of the replicas in which each broker leads once.
 var eachLeads = [][]int32{{2, 3, 1}, {3, 1, 2}, {1, 2, 3}}
 
-// agedCluster is three brokers of a release whose data has a past. Upgrade tests begin from it,
-// because on new logs every start and epoch is 0, so that a value which is lost or mixed up does no
-// harm. Its topics stay idle, since new records could mend what an upgrade has broken.
+// agedCluster is three brokers of a release whose data has a history. Upgrade tests begin from it,
+// because in new logs every start offset and epoch is 0, so that a lost or mixed-up value would do
+// no harm. Its topics stay idle, since new records could repair what an upgrade has broken.
 type agedCluster struct {
 	*absentReplica
 	admin *kadm.Client
 	load  *workload.Load
 	open  *workload.Producer // has the open transaction
 	ends  kadm.ListedOffsets // a new leader's high watermark may lag behind them
-	want  map[string]string  // what the release showed
+	want  map[string]string  // what the release served
 }
 
 func newAgedCluster(t *testing.T, released string, settings ...string) *agedCluster {
@@ -131,10 +131,10 @@ func (a *agedCluster) records(topic string) (all []*kgo.Record) {
 	return all
 }
 
-// look returns what clients find.
+// look returns the data that clients see.
 func (a *agedCluster) look() map[string]string {
 	found, epochs := map[string]string{}, map[int32]bool{}
-	applyRows(found, a.records(agedTable)) // each replica compacts in its own time
+	applyRows(found, a.records(agedTable)) // each replica compacts independently
 	for _, topic := range []string{agedWhole, agedTrimmed, agedTxns} {
 		for _, r := range a.records(topic) {
 			found[fmt.Sprint(topic, "@", r.Offset)] = fmt.Sprintf("%q=%q, epoch %d, time %d",
@@ -167,7 +167,7 @@ func (a *agedCluster) look() map[string]string {
 	return found
 }
 
-// check demands that each broker, as the leader, shows what the release showed at first.
+// check verifies that each broker, as the leader, serves what the release originally served.
 func (a *agedCluster) check() {
 	a.Helper()
 	for _, replicas := range eachLeads {
@@ -178,7 +178,7 @@ func (a *agedCluster) check() {
 	}
 }
 
-// end checks once more, commits the open transaction, and judges all transactions.
+// end checks once more, commits the open transaction, and verifies all transactions.
 func (a *agedCluster) end() {
 	a.Helper()
 	a.check()

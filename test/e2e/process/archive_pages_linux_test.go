@@ -26,8 +26,8 @@ func (s *site) serveStore() {
 }
 
 // TestArchivePages follows docs/tiering.md and docs/backup.md on the administrator's machine. Each
-// `kctl serve` gets a terminal of its own. The staging finds the first one in first.pid, and the
-// last in serve.pid.
+// `kctl serve` gets its own terminal. The pages' hidden setup commands find the first one in
+// first.pid, and the last in serve.pid.
 func TestArchivePages(t *testing.T) {
 	testkit.SlowParallel(t)
 	blocks := regexp.MustCompile("(?s)(?:```sh|<!-- staging:)[^\n]*\n(.*?)(?:```|-->)")

@@ -22,7 +22,7 @@ func continueAndRestoreStore(t *testing.T, version string) {
 		"karst.store=file://" + t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0",
 		"remote.log.manager.task.interval.ms=50", "log.retention.check.interval.ms=100",
 	}
-	succeeds := func(s testCluster, command string) (printedText string) { // it waits out elections
+	succeeds := func(s testCluster, command string) (printedText string) { // it retries during elections
 		testkit.Eventually(t, "kctl "+command+" succeeds", func() (ok bool) {
 			var status int
 			_, printedText, status = s.Kctl(strings.Fields(command)...)

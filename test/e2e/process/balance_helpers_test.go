@@ -22,7 +22,7 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// balanceCluster is a cluster whose balance is judged by Kafka's requests alone.
+// balanceCluster is a cluster whose balance is checked only through Kafka's APIs.
 type balanceCluster struct {
 	testCluster
 	cl       *kgo.Client
@@ -64,7 +64,8 @@ func (g *balanceCluster) awaitStatus(text string) {
 	})
 }
 
-// await waits until nothing is wrong. It asks rarely, because asking costs the brokers' CPU.
+// await waits until wrong returns no problem. It polls rarely, because polling costs the brokers
+// CPU time.
 func (g *balanceCluster) await(what string, wrong func() string) {
 	g.t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
@@ -83,7 +84,8 @@ func (g *balanceCluster) set(settings ...string) {
 	g.MustKctl(append([]string{"config", "set", "broker", "default"}, settings...)...)
 }
 
-// fill makes a topic whose partitions have about so many KiB each, from two to four thirds of it.
+// fill creates a topic whose partitions each hold between two thirds and four thirds of the given
+// KiB.
 func (g *balanceCluster) fill(topic string, partitions, kib int, settings ...string) {
 	g.t.Helper()
 	g.topic(topic, partitions, settings...)
@@ -107,7 +109,7 @@ type replica struct {
 	partition, broker int32
 }
 
-// placement is what Metadata says.
+// placement is the replica assignment that Metadata returns.
 type placement struct {
 	brokers []int32
 	topics  map[string][]kmsg.MetadataResponseTopicPartition
@@ -141,7 +143,8 @@ func (p placement) replicas() map[replica]bool {
 	return all
 }
 
-// imbalance says why n live brokers do not share each topic's three replicas and its actual leaders.
+// imbalance describes why each topic's three replicas and its actual leaders are not spread evenly
+// over n live brokers.
 func (g *balanceCluster) imbalance(n int) string {
 	p := g.placement(g.t.Context())
 	if len(p.brokers) != n {
@@ -169,7 +172,7 @@ func (g *balanceCluster) imbalance(n int) string {
 	return ""
 }
 
-// sizes is what DescribeLogDirs says.
+// sizes returns the sizes that DescribeLogDirs reports.
 func (g *balanceCluster) sizes() (replicas map[replica]int64, brokers map[int32]int64) {
 	g.t.Helper()
 	dirs, err := kadm.NewClient(g.client()).DescribeAllLogDirs(within(g.t), nil)
@@ -184,7 +187,7 @@ func (g *balanceCluster) sizes() (replicas map[replica]int64, brokers map[int32]
 	return replicas, brokers
 }
 
-// reassignmentTargets lists the brokers that running moves add.
+// reassignmentTargets lists the brokers that the running reassignments add.
 func (g *balanceCluster) reassignmentTargets() (targets []int32) {
 	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(g.t.Context(), g.cl)
 	if err != nil {
@@ -198,7 +201,8 @@ func (g *balanceCluster) reassignmentTargets() (targets []int32) {
 	return targets
 }
 
-// watch collects every replica that Metadata shows until stop is called, also those that go again.
+// watch collects every replica that Metadata shows until stop is called, including those that are
+// removed again.
 func (g *balanceCluster) watch() (stop func() map[replica]bool) {
 	ctx, cancel := context.WithCancel(g.t.Context())
 	seen := map[replica]bool{}
@@ -217,9 +221,9 @@ func (g *balanceCluster) watch() (stop func() map[replica]bool) {
 	}
 }
 
-// startTxnLoad writes transactions into each partition of a new topic, and reads them in a group that
-// commits. stop checks that each committed one was read once; with strict, also that no client saw
-// an error.
+// startTxnLoad writes transactions to each partition of a new topic, and consumes them in a group
+// that commits. stop checks that each committed one was read once and, with strict, that no client
+// saw an error.
 func (g *balanceCluster) startTxnLoad(topic string, partitions int32, strict bool) (stop func()) {
 	t := g.t
 	g.topic(topic, int(partitions))

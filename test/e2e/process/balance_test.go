@@ -21,8 +21,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// growToFive fills three brokers with topics of very different sizes, and has balance give two more
-// their share under load. It then judges the result.
+// growToFive fills three brokers with topics of very different sizes, adds two more brokers, and
+// calls balance under load. It then checks the result.
 func growToFive(t *testing.T, g *balanceCluster, balance func()) {
 	g.fill("clicks", 12, 900)
 	g.fill("orders", 7, 200)
@@ -93,7 +93,7 @@ func TestManualRebalanceFromThreeBrokersToFive(t *testing.T) {
 		_, printedText, _ := g.Kctl("partition", "rebalance", "--throttle", "1MiB/s")
 		requirePlan(t, printedText, `5 +0 -> 3\d +0 -> 1\d +0 B -> \d\.\d MiB`, `about \d+s at 1.0 MiB/s`)
 
-		// At this rate the moves would take hours. The second command changes it.
+		// At this rate the reassignments would take hours. The second command changes the throttle.
 		g.MustKctl("partition", "rebalance", "--yes", "--throttle", "1KiB/s")
 		_, printedText, status := g.Kctl("partition", "reassign", "--status", "--wait", "--timeout", "3s")
 		if status == 0 {
@@ -116,7 +116,8 @@ func requirePlan(t *testing.T, printedText, row, conclusion string) {
 	}
 }
 
-// shrinkToThree removes a live broker and a dead one. Both say so at their next start.
+// shrinkToThree removes a live broker and a dead one. Both report their removal when they are
+// restarted.
 func shrinkToThree(t *testing.T, g *balanceCluster) {
 	live, dead := g.Broker(5), g.Broker(4)
 	_, printedText, _ := g.Kctl("cluster", "decommission", "5", "--dry-run", "--throttle", "1MiB/s")
@@ -137,7 +138,7 @@ func shrinkToThree(t *testing.T, g *balanceCluster) {
 	for id := range 3 {
 		g.Broker(id + 1).Kill()
 	}
-	requireText(t, live.ExpectStartFailure(), "this broker was removed") // it needs nobody to tell it
+	requireText(t, live.ExpectStartFailure(), "this broker was removed") // it knows without contacting another broker
 }
 
 func TestAutomaticRebalanceFromThreeBrokersToFive(t *testing.T) {
@@ -145,7 +146,7 @@ func TestAutomaticRebalanceFromThreeBrokersToFive(t *testing.T) {
 	g := newBalanceCluster(t, 3)
 	growToFive(t, g, func() {
 		g.set("karst.balance=auto", "karst.balance.interval.ms=1000", "karst.balance.throttle.bytes=4MiB")
-		// While the cluster is unwell, nothing moves.
+		// While the cluster is unhealthy, no replica is reassigned.
 		g.MustKctl("broker", "drain", "2")
 		g.grow(4, 5)
 		g.awaitStatus("is paused: broker 2 is draining")
@@ -187,7 +188,7 @@ func TestBalancingSurvivesKillsAndReplacesADeadBroker(t *testing.T) {
 	})
 	g.Broker(int(controller)).Kill()
 	g.Start()
-	target := awaitReassignments() // the new controller knows them as its own
+	target := awaitReassignments() // the new controller recognizes them as automatic
 
 	g.Broker(int(target)).Kill()
 	g.awaitStatus("brokers 4/5 alive")

@@ -13,8 +13,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// Broker 3 is paused, so it wakes with metadata in which it is still in sync. Where it led,
-// retention also leaves nothing of its last epoch.
+// Broker 3 is suspended, so it resumes with metadata in which it is still in sync. In the
+// partitions that it led, retention also deletes all records of its last epoch.
 func TestFollowerBehindRetentionReportsNoLoss(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3, "log.retention.check.interval.ms=100", "log.segment.bytes=1048576",

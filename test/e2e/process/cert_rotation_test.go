@@ -21,7 +21,7 @@ import (
 
 var allMistakes = flag.Bool("all-slips", false, "whether TestCertificateRotationMistakes tries all its slips, and not only the first")
 
-// rotationCluster is a cluster with TLS on every port, and a company's CA with an intermediate.
+// rotationCluster is a cluster with TLS on every port, and a company CA with an intermediate.
 type rotationCluster struct {
 	*proc.Cluster
 	t             *testing.T
@@ -84,7 +84,7 @@ func (r *rotationCluster) putBack(brokers ...int) {
 	}
 }
 
-// awaitFindingsWithCause waits for exactly n findings with an id, which all name the cause.
+// awaitFindingsWithCause waits for exactly n findings with an id, all of which mention the cause.
 func (r *rotationCluster) awaitFindingsWithCause(id, cause string, n int) {
 	r.t.Helper()
 	testkit.AwaitCostly(r.t, func() error {
@@ -111,7 +111,8 @@ func (r *rotationCluster) requireNewClientsConnect() {
 	}
 }
 
-// certMistake is a wrong content of some files, and the cause that doctor must name.
+// certMistake is wrong content for some certificate files, and the cause that the doctor must
+// report.
 type certMistake struct{ files, content, cause string }
 
 func (r *rotationCluster) mistakes() []certMistake {
@@ -193,7 +194,8 @@ func (r *rotationCluster) tryWhatCannotBeRejected() {
 	r.fixCertificateOutage("expired")
 }
 
-// fixCertificateOutage waits until doctor blames an outage on the certificates alone, and ends it.
+// fixCertificateOutage waits until the doctor attributes an outage to the certificates alone, and
+// then ends the outage.
 func (r *rotationCluster) fixCertificateOutage(cause string) {
 	r.t.Helper()
 	r.awaitFindingsWithCause("certificate-refused", cause, 1)

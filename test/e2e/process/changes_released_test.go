@@ -97,8 +97,8 @@ func TestMutatingCommandsKeepTheExitStatusAndJSONOfThePreviousRelease(t *testing
 	}
 }
 
-// scriptedKctl starts a broker for a binary. Its result returns a command's exit status and JSON,
-// without the ids and figures that depend on chance.
+// scriptedKctl starts a broker with a binary. The returned function runs a command, and returns its
+// exit status and JSON without the ids and values that vary between runs.
 func scriptedKctl(t *testing.T, binary string) func(line, input string) string {
 	b := karsttest.Start(t, karsttest.Setting("authorizer.class.name", "karst"),
 		karsttest.Setting("super.users", "User:ANONYMOUS"), karsttest.Setting("offsets.topic.num.partitions", "1"),

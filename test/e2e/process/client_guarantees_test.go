@@ -16,7 +16,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// sendPipelined sends two requests at once, calls meanwhile, and returns the answer to the second.
+// sendPipelined sends two requests without waiting for a response, calls meanwhile, and returns the
+// response to the second.
 func (w *rawConn) sendPipelined(first, second kmsg.Request, meanwhile func()) (reply kmsg.Response) {
 	_ = w.SetDeadline(time.Now().Add(time.Minute))
 	_, err := w.Write(slices.Concat(w.frame(first), w.frame(second)))

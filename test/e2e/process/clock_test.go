@@ -44,8 +44,8 @@ func (x *text) has(s string) bool {
 	return bytes.Contains(x.mu.Bytes(), []byte(s))
 }
 
-// What lasts a while does so by the monotonic clock: a step of the wall clock, in either direction, neither ends a wait
-// early nor makes it last, and closes no connection. What tells a date follows the wall clock.
+// Durations use the monotonic clock: a step of the wall clock, in either direction, neither
+// shortens nor extends a wait, and closes no connection. Timestamps follow the wall clock.
 func TestWallClockStepAffectsTimestampsButNotDurations(t *testing.T) {
 	testkit.Slow(t)
 	var clock steppedClock
@@ -84,7 +84,8 @@ func TestWallClockStepAffectsTimestampsButNotDurations(t *testing.T) {
 	}
 }
 
-// A clock that is set forward by hours must not delete everything; one that goes on normally retains as it should.
+// A clock that jumps forward by hours must not make retention delete everything. With a clock that
+// advances normally, retention works as usual.
 func TestRetentionPausesWhenTheClockJumpsForward(t *testing.T) {
 	testkit.Slow(t)
 	var clock steppedClock
@@ -122,7 +123,7 @@ func TestRetentionPausesWhenTheClockJumpsForward(t *testing.T) {
 	}
 	requireNumbers(t, read(t, b.Addr(), "aged"), 25)
 
-	// Back in step, and then on by less than an hour: that is believed.
+	// The clock is corrected, and then advances by less than an hour, which the broker trusts.
 	clock.set(0)
 	produce(t, cl, "aged", 25, 26, 100)
 	clock.set(50 * time.Minute)
@@ -132,7 +133,8 @@ func TestRetentionPausesWhenTheClockJumpsForward(t *testing.T) {
 	})
 }
 
-// Sessions of group members last by the monotonic clock: a step in either direction puts nobody out.
+// Group sessions use the monotonic clock, so a step of the wall clock in either direction evicts no
+// member.
 func TestWallClockStepEndsNoSession(t *testing.T) {
 	testkit.Slow(t)
 	var clock steppedClock
@@ -154,7 +156,8 @@ func TestWallClockStepEndsNoSession(t *testing.T) {
 	id, generation := use(0)
 	for n, step := range []time.Duration{time.Hour, -time.Hour, 0} {
 		clock.set(step)
-		// Another group's whole life goes through the same coordinator, and with it its clockwork.
+		// Another group goes through its whole lifecycle on the same coordinator, which exercises
+		// the coordinator's timers.
 		other := client(t, addr, kgo.ConsumerGroup("steps-other"), kgo.ConsumeTopics("shared"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 		if err := other.PollFetches(within(t)).Err(); err != nil {
 			t.Fatal(err)

@@ -23,7 +23,7 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// TestClusterPage follows docs/cluster.md in a row and under load, on machines with systemd.
+// TestClusterPage follows docs/cluster.md in order and under load, on machines with systemd.
 func TestClusterPage(t *testing.T) {
 	p := newPackageSite(t)
 	defer p.showJournals()
@@ -100,7 +100,7 @@ func TestClusterPageAdoptsARelease(t *testing.T) {
 // receiver is the S3 server and the webhook, on the administrator's machine.
 const receiver = "10.0.0.100:9000"
 
-// packageSite has what docs/cluster.md presumes.
+// packageSite has the prerequisites of docs/cluster.md.
 type packageSite struct {
 	*site
 	load *workload.Load
@@ -129,7 +129,7 @@ func newPackageSite(t *testing.T) *packageSite {
 	return p
 }
 
-// text returns a section of the page, with this site's addresses and with its question answered.
+// text returns a section of the page, with this site's addresses and with its prompt confirmed.
 func (p *packageSite) text(heading string) string {
 	return strings.NewReplacer("https://s3.example.com", "http://"+receiver, "https://chat.example.com", "http://"+receiver,
 		"https://monitor.example.com", "http://"+receiver,
@@ -145,8 +145,8 @@ func (p *packageSite) step(heading string) {
 	}
 }
 
-// requireProductionReady checks that the doctor passes at once, and that no broker differs. It also checks
-// that the machines keep their secrets, and have none of the administrator's.
+// requireProductionReady checks that the doctor passes immediately, and that no broker differs. It
+// also checks that the machines protect their secrets, and have none of the administrator's.
 func (p *packageSite) requireProductionReady() {
 	p.t.Helper()
 	if printedText := p.sh("kctl doctor --production"); strings.Contains(printedText, "-differ") {
@@ -170,7 +170,8 @@ func (p *packageSite) requireFailure(script, reason string) {
 	requireText(p.t, printedText, reason)
 }
 
-// requireWrongFilesRejected sends a running broker what a slip or a lost directory would.
+// requireWrongFilesRejected sends a running broker the files that a mistake or a lost directory
+// would produce.
 func (p *packageSite) requireWrongFilesRejected() {
 	const sums = "ssh k2 'sudo find /etc/karst -type f -exec sha256sum {} +'"
 	before := p.sh(sums)
@@ -291,9 +292,9 @@ func (p *packageSite) replaceDisk() {
 	p.requireReplicasOn(2)
 }
 
-// startAlone starts k4 as the package ships it, and writes a record there. Root then damages and
-// repairs that log, and the service must start on the result. At last its data is set aside, as
-// docs/install.md says.
+// startAlone starts k4 as the package ships it, and writes a record there. Root then corrupts and
+// repairs that log, and the service must start on the result. Finally its data directory is moved
+// away, as docs/install.md describes.
 func (p *packageSite) startAlone() {
 	p.sh(`ssh k4 'cat >package.deb && sudo apt-get install -y ./package.deb' <$PACKAGE
 		ssh k4 'sudo systemctl enable --now karst && kctl topic create alone -p 1 && echo mine | kctl produce alone'`)

@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// rounds makes the tests of clusters longer: make clustertest.
+// rounds makes the cluster tests run longer; see make clustertest.
 var rounds = flag.Int("rounds", 0, "rounds of the tests that repeat something; 0: few")
 
 func repeats(few int) int {
@@ -28,7 +28,7 @@ func repeats(few int) int {
 	return few
 }
 
-// status is what kctl cluster status says, as far as the tests look at it.
+// status is the part of the output of kctl cluster status that the tests use.
 type status struct {
 	ID      int    `json:"id"`
 	State   string `json:"state"`
@@ -80,7 +80,7 @@ func leaderOf(t *testing.T, c *proc.Cluster, topic string) int {
 	return id
 }
 
-// voters is how many brokers vote for a controller.
+// voters returns the number of voters in the metadata quorum.
 func voters(t *testing.T, c *proc.Cluster) int {
 	t.Helper()
 	n := 0
@@ -120,11 +120,11 @@ func TestBootstrapAndJoin(t *testing.T) {
 	if ids := clusterIDs(t, c); len(ids) != 1 {
 		t.Errorf("clusters: %v", ids)
 	}
-	// A topic gets three replicas by itself now, and any broker serves a change.
+	// A topic now gets three replicas by default, and any broker accepts a change.
 	c.MustKctl("topic", "create", "t")
 	requireText(t, c.MustKctl("topic", "describe", "t"), "rf 3")
 	c.MustKctl("config", "set", "topic", "t", "retention.ms=1d")
-	// All of them find each other again, whoever is first and whatever the flags say.
+	// The brokers find each other again, whichever starts first and whatever their flags are.
 	for _, b := range c.Brokers {
 		b.Stop()
 	}
@@ -141,7 +141,7 @@ func TestOneClusterFormsDespiteKillsDuringBootstrap(t *testing.T) {
 		t.Run(strconv.Itoa(round), func(t *testing.T) {
 			n := []int{3, 3, 5}[round%3]
 			c := proc.NewCluster(t, n)
-			if round%2 == 1 { // nobody is given an id
+			if round%2 == 1 { // no broker is given an id
 				for _, b := range c.Brokers {
 					b.SetFlags("--bootstrap-expect", strconv.Itoa(n), "--join", c.GossipSeeds())
 				}
@@ -153,7 +153,7 @@ func TestOneClusterFormsDespiteKillsDuringBootstrap(t *testing.T) {
 				} else {
 					b.Launch()
 				}
-				time.Sleep(time.Duration(rand.IntN(150)) * time.Millisecond) // what they are at is the point
+				time.Sleep(time.Duration(rand.IntN(150)) * time.Millisecond) // varies the step at which they are killed
 			}
 			c.Start()
 			c.AwaitHealth()
@@ -165,7 +165,8 @@ func TestOneClusterFormsDespiteKillsDuringBootstrap(t *testing.T) {
 	}
 }
 
-// started is a cluster of three with a topic of as many replicas, under load.
+// started returns a running cluster with a topic that has a replica on each broker, and a load on
+// that topic.
 func started(t *testing.T, n int, settings ...string) (*proc.Cluster, *workload.Load) {
 	t.Helper()
 	c := proc.NewCluster(t, n, settings...)
@@ -186,7 +187,7 @@ func TestKillOfEveryRole(t *testing.T) {
 		"controller": func() int { return controller(t, c) },
 		"follower": func() int {
 			id := 1
-			for lead, control := leaderOf(t, c, "t"), controller(t, c); id == lead || id == control; { // one look at both
+			for lead, control := leaderOf(t, c, "t"), controller(t, c); id == lead || id == control; { // query both together
 				id++
 			}
 			return id
@@ -207,7 +208,8 @@ func TestKillOfEveryRole(t *testing.T) {
 	d.Verify(c.Bootstrap()[0])
 }
 
-// TestStoppedBrokerIsReplaced stops the leader's process, which keeps its connections, for longer than the cluster waits.
+// TestStoppedBrokerIsReplaced suspends the leader's process, which keeps its connections open, for
+// longer than the cluster's failure timeout.
 func TestStoppedBrokerIsReplaced(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, d := started(t, 3)
@@ -245,7 +247,8 @@ func TestRollingRestartShowsNoErrors(t *testing.T) {
 	d.Verify(c.Bootstrap()[0])
 }
 
-// TestBrokersRejoinAtNewAddresses as containers do, first one, then all of them.
+// TestBrokersRejoinAtNewAddresses restarts brokers at new addresses, as happens with containers:
+// first one, then all of them.
 func TestBrokersRejoinAtNewAddresses(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, d := started(t, 3)
@@ -260,7 +263,7 @@ func TestBrokersRejoinAtNewAddresses(t *testing.T) {
 		b.Kill()
 		b.AllocateAddrs()
 	}
-	for i, b := range c.Brokers { // names that are looked up anew would do
+	for i, b := range c.Brokers { // host names that are resolved again would work too
 		b.SetFlags("--id", strconv.Itoa(i+1), "--bootstrap-expect", "3", "--join", c.GossipSeeds())
 	}
 	c.Start()
@@ -268,7 +271,7 @@ func TestBrokersRejoinAtNewAddresses(t *testing.T) {
 	d.Verify(c.Bootstrap()[0])
 }
 
-// TestBrokerWithALostDiskRejoinsEmpty under its old id.
+// TestBrokerWithALostDiskRejoinsEmpty restarts a broker with an empty disk under its old id.
 func TestBrokerWithALostDiskRejoinsEmpty(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, d := started(t, 3)
@@ -281,7 +284,7 @@ func TestBrokerWithALostDiskRejoinsEmpty(t *testing.T) {
 	b.Start()
 	c.AwaitHealth()
 	d.AwaitAcks(100)
-	// What it copied is all there is when the others are gone.
+	// Once the other brokers are gone, only the records that it has replicated remain.
 	testkit.Eventually(t, "it leads again or is in sync", func() bool { return !strings.Contains(c.MustKctl("topic", "describe", "t"), "under-replicated") })
 	d.Verify(b.Addr)
 	requireText(t, c.MustKctl("cluster", "raft", "list"), "voter", "leader")
@@ -326,7 +329,7 @@ func TestStartupErrorsExplainWhatToDo(t *testing.T) {
 	c.AwaitHealth()
 }
 
-// TestSingleBrokerGrowsIntoACluster into a cluster of three, with what it has.
+// TestSingleBrokerGrowsIntoACluster adds two brokers to one that already has data.
 func TestSingleBrokerGrowsIntoACluster(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
@@ -352,7 +355,7 @@ func TestSingleBrokerGrowsIntoACluster(t *testing.T) {
 	requireNumbers(t, readPartition(t, c.Broker(2).Addr, "t", 0), 100)
 }
 
-// TestLostQuorumIsRecovered with the data of one broker out of three.
+// TestLostQuorumIsRecovered recovers the cluster from the data of one broker out of three.
 func TestLostQuorumIsRecovered(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, d := started(t, 3)
@@ -390,7 +393,8 @@ func indexOf(c *proc.Cluster, b *proc.Broker) int {
 	return -1
 }
 
-// TestDecommissionedBrokerHasNoReplicasAndExits: its replicas move, it is taken out, and its process ends.
+// A decommissioned broker's replicas are reassigned, it is removed from the cluster, and its
+// process exits.
 func TestDecommissionedBrokerHasNoReplicasAndExits(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, d := started(t, 3)

@@ -20,7 +20,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// TestInterBrokerTrafficIsProtected: with keys and certificates, strangers on the network neither hear nor join.
+// With a gossip key and certificates, other hosts on the network can neither read the traffic
+// between brokers nor join the cluster.
 func TestInterBrokerTrafficIsProtected(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3)
@@ -47,14 +48,14 @@ func TestInterBrokerTrafficIsProtected(t *testing.T) {
 	c.MustKctl("topic", "create", "t")
 	produce(t, client(t, c.Bootstrap()[0]), "t", 0, 50, 10)
 
-	// With the gossip key and no certificate it finds them, and gets no further.
+	// With the gossip key but no certificate, a broker discovers the cluster and gets no further.
 	outsider := proc.New(t, proc.Options{Clustered: true, Flags: []string{"--join", c.GossipSeeds(), "--gossip-key", file("gossip.key")}})
 	outsider.Launch()
 	outsider.Await("say what it waits for", func() bool {
 		_, printedText := outsider.Readyz()
 		return strings.Contains(printedText, "did not respond")
 	})
-	// Without the key it hears nothing.
+	// Without the key, it discovers nothing.
 	deaf := proc.New(t, proc.Options{Clustered: true, Flags: []string{"--join", c.GossipSeeds()}})
 	deaf.Launch()
 	deaf.Await("say what it waits for", func() bool {
@@ -71,7 +72,7 @@ func write(t *testing.T, dir, name string, b []byte) {
 	}
 }
 
-// certificates makes an authority, ca.pem, and one certificate for all hosts, b.pem with b.key.
+// certificates creates a CA, ca.pem, and one certificate for all hosts, b.pem with b.key.
 func certificates(t *testing.T, dir string, hosts []net.IP) {
 	t.Helper()
 	issue := func(name string, template, parent *x509.Certificate, signer *ecdsa.PrivateKey) *ecdsa.PrivateKey {

@@ -19,20 +19,22 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// eagerCleaner makes the days between two compactions milliseconds. Kafka has the same settings.
+// eagerCleaner shortens the time between compactions from days to milliseconds. Kafka has the same
+// settings.
 var eagerCleaner = []string{
 	"offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1",
 	"group.initial.rebalance.delay.ms=0", "log.roll.ms=100", "log.cleaner.backoff.ms=50",
 	"log.cleaner.delete.retention.ms=1", "log.cleaner.min.cleanable.ratio=0.001",
 }
 
-// compactionHistory writes logs of which a cleaner leaves every kind of batch. It needs only Kafka's
-// protocol. Each record goes to the topic t, and as a schema with the key's number to _schemas.
+// compactionHistory writes logs that contain every kind of batch after compaction. It needs only
+// Kafka's protocol. Each record goes to the topic t, and as a schema with the key's number to
+// _schemas.
 type compactionHistory struct {
 	t    *testing.T
 	addr string
 	cl   *kgo.Client // writes without a producer id
-	busy txnProducer // goes on to the end; Karst keeps the markers of an idle one of version 1 whole
+	busy txnProducer // stays active to the end; Karst does not empty the markers of an idle version 1 producer
 }
 
 func newCompactionHistory(t *testing.T, addr string) *compactionHistory {
@@ -42,7 +44,7 @@ func newCompactionHistory(t *testing.T, addr string) *compactionHistory {
 	return h
 }
 
-// The keys of a history.
+// These are the keys of a compactionHistory.
 const (
 	keyReplaced = iota + 1
 	keyInTxn
@@ -52,18 +54,20 @@ const (
 	keyDeleted
 )
 
-// What a history leaves, apart from the filler and a tombstone.
+// These are the values that remain after compaction, apart from the filler and a tombstone.
 var (
 	survivors       = []string{"in-txn", "in-batch", "last"}
 	survivorOffsets = map[string]int64{"bystander": 1, "g": 3, "in-txn": 2}
 )
 
-// write calls restart twice, each time with a transaction open. The comments say what is left.
+// write calls restart twice, each time with a transaction open. The comments below describe what
+// remains after compaction.
 func (h *compactionHistory) write(restart func()) {
 	h.commit("bystander", 1)
 	h.setShareOffset("share-bystander", 0)
 
-	// A marker of version 2 raises the epoch, and is all that its producer has: it stays, emptied.
+	// A version 2 marker bumps the epoch, and is its producer's only batch in that epoch, so it
+	// stays as an empty batch.
 	h.begin(h.producer("commits", 2), keyReplaced, "replaced", "g", 90)(kgo.TryCommit)
 	h.begin(h.producer("aborts", 2), keyAborted, "aborted", "g", 91)(kgo.TryAbort)
 
@@ -77,7 +81,8 @@ func (h *compactionHistory) write(restart func()) {
 	}
 	h.begin(h.busy, keyInTxn, "in-txn", "in-txn", 2)(kgo.TryCommit)
 
-	// In version 1 a producer's last batch of data stays, emptied, and so its marker stays whole.
+	// In version 1, a producer's last data batch stays as an empty batch, and so its marker stays
+	// intact.
 	h.begin(h.producer("old-commits", 1), keyReplaced, "replaced", "g", 93)(kgo.TryCommit)
 	h.begin(h.producer("old-aborts", 1), keyAborted, "aborted", "in-txn", 94)(kgo.TryAbort)
 
@@ -223,7 +228,8 @@ func (h *compactionHistory) begin(p txnProducer, key int32, value, group string,
 	return func(outcome kgo.TransactionEndTry) {
 		h.t.Helper()
 		h.must(p.EndTransaction(within(h.t), outcome))
-		// The markers may follow the answer. Whatever is written next must come after them.
+		// The markers may be written after the response. Whatever is written next must come after
+		// them.
 		testkit.Eventually(h.t, "the markers are written", func() bool {
 			txns, err := kadm.NewClient(h.cl).DescribeTransactions(within(h.t), p.id)
 			return err == nil && strings.HasPrefix(txns[p.id].State, "Complete")

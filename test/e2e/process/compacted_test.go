@@ -87,8 +87,8 @@ func TestEveryReaderHandlesLogsCompactedByKafka(t *testing.T) {
 
 func firstSegment(logs string) string { return filepath.Join(logs, "t-0", "00000000000000000000.log") }
 
-// readCompacted gives the logs of a history to one reader after the other. The cluster's only
-// broker is stopped.
+// readCompacted has each kind of reader in turn read the logs of a compactionHistory. The cluster's
+// only broker must be stopped.
 func readCompacted(t *testing.T, c *proc.Cluster, logs string) {
 	settings := []string{
 		"log.cleaner.enable=false", "offsets.retention.minutes=100000000", "group.initial.rebalance.delay.ms=0",
@@ -117,7 +117,7 @@ func readCompacted(t *testing.T, c *proc.Cluster, logs string) {
 	run("mirror", readAsMirror)
 	run("restore", readAsRestore)
 
-	// A follower copies the logs. Then it has nothing but their batches to recover from.
+	// A follower replicates the logs. It then has only their batches to recover its state from.
 	second := c.Add(2, settings...)
 	second.Start()
 	c.MustKctl("partition", "reassign", "--all", "--to", "2", "--yes", "--wait", "--timeout", "60s")
@@ -131,7 +131,7 @@ func readCompacted(t *testing.T, c *proc.Cluster, logs string) {
 		readAsConsumer(t, second)
 	}
 
-	// A topic that is compacted no more can be tiered.
+	// A topic that is no longer compacted can be tiered.
 	c.MustKctl("topic", "alter", "t", "-c", "cleanup.policy=delete", "-c", "retention.ms=-1", "-c", "segment.ms=1",
 		"-c", "remote.storage.enable=true", "-c", "local.retention.ms=1")
 	cl := client(t, second.Addr, kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"))
@@ -200,7 +200,8 @@ func requireShareOffset(t *testing.T, addr, topic string) {
 	})
 }
 
-// requireEveryBatchKind proves that the other readers get what they are meant to.
+// requireEveryBatchKind checks that the logs contain every kind of batch that the other readers are
+// meant to be tested with.
 func requireEveryBatchKind(t *testing.T, b *proc.Broker) {
 	for _, topic := range []string{"t", "_schemas", metadata.OffsetsTopic} {
 		if all := batchesOf(t, b.Addr, topic); count(all, emptiedMarker) < 2 || count(all, emptiedData) == 0 {
@@ -251,7 +252,8 @@ func readAsGroup(t *testing.T, b *proc.Broker) {
 	requireOffsets(t, b.Addr, "tail", map[string]int64{"reader": end})
 }
 
-// readAsOldConsumer learns the next offset only from records. Each limit ends the reads elsewhere.
+// readAsOldConsumer learns the next offset only from records. Each size limit ends the fetches at
+// different batches.
 func readAsOldConsumer(t *testing.T, b *proc.Broker) {
 	w := dial(t, b.Addr)
 	for _, old := range []struct{ version, maxBytes int }{{3, 1}, {3, 130}, {2, 200}, {0, 200}, {3, 1 << 20}} {
@@ -282,7 +284,7 @@ func readOverHTTP(t *testing.T, b *proc.Broker) {
 			t.Fatal(err)
 		}
 		defer resp.Body.Close()
-		body, _ := io.ReadAll(resp.Body) // a part of it is no JSON
+		body, _ := io.ReadAll(resp.Body) // a partial body is invalid JSON
 		if err := json.Unmarshal(body, into); err != nil || resp.StatusCode != http.StatusOK {
 			t.Fatalf("%s: %s, %v: %s", path, resp.Status, err, body)
 		}
@@ -395,7 +397,7 @@ func measureTimeLags(t *testing.T, b *proc.Broker) {
 	}
 }
 
-// findLargestTimestamp asks a log in which that of an emptied batch is the largest.
+// findLargestTimestamp looks up the largest timestamp in a log in which an emptied batch has it.
 func findLargestTimestamp(t *testing.T, b *proc.Broker) {
 	found, err := kadm.NewClient(client(t, b.Addr)).ListMaxTimestampOffsets(within(t), "tail")
 	want := batchesOf(t, b.Addr, "tail")[0].MaxTimestamp()
@@ -429,7 +431,7 @@ func readAsRestore(t *testing.T, b *proc.Broker) {
 	requireShareOffset(t, b.Addr, "t-restored")
 }
 
-// requireEqualBatches allows the markers that close a copy at its end.
+// requireEqualBatches allows the extra markers that are written when a mirror or a restore ends.
 func requireEqualBatches(t *testing.T, copied, original []batch.Batch) {
 	t.Helper()
 	same := func(a, b batch.Batch) bool { return a.BaseOffset() == b.BaseOffset() && a.CRC() == b.CRC() }

@@ -44,7 +44,7 @@ func TestConsoleOfALargeCluster(t *testing.T) {
 	}
 	measureRest(t, c)
 	crawl(t, c.Broker(1))
-	for _, path := range []string{"/doctor", "/moves/rebalance", "/moves"} { // the dearest pages
+	for _, path := range []string{"/doctor", "/moves/rebalance", "/moves"} { // the most expensive pages
 		time.Sleep(5 * time.Second) // so they must wait for a new view
 		timePage(t, c.Broker(1), path)
 	}
@@ -88,7 +88,8 @@ func populate(t *testing.T, c *proc.Cluster) {
 	t.Logf("%d partitions, %d groups", *loadTopics*loadPartitions, *loadTopics*loadGroups)
 }
 
-// measureRest compares the seconds around the full minute, the only time at which an unused read model works, with the rest.
+// measureRest compares the seconds around the full minute, the only time at which an unused cluster
+// view does any work, with the rest of the minute.
 func measureRest(t *testing.T, c *proc.Cluster) {
 	const slice, count = 5 * time.Second, 12
 	time.Sleep(time.Until(time.Now().Add(slice).Truncate(time.Minute).Add(time.Minute - time.Second)))

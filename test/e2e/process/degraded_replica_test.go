@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// degradedReplica is a cluster whose broker 3 gets a worse disk. The topic t has the records a and b.
+// degradedReplica is a cluster whose broker 3 gets a disk with lost or corrupt data. The topic t
+// has the records a and b.
 type degradedReplica struct{ testCluster }
 
 func newDegradedReplica(t *testing.T, replicas string) degradedReplica {
@@ -55,7 +56,8 @@ func (s degradedReplica) stopAll() {
 }
 
 // startOlderOneLast keeps broker 3's older metadata from voting for broker 1, which has not seen
-// broker 2 leave the ISR. Broker 2 would then lead as a member, without a word.
+// broker 2 leave the ISR. Broker 2 would then be elected as an ISR member, and no loss would be
+// reported.
 func (s degradedReplica) startOlderOneLast() {
 	s.Broker(1).Launch()
 	s.Broker(2).Start()
@@ -63,7 +65,7 @@ func (s degradedReplica) startOlderOneLast() {
 	s.Broker(3).Start()
 }
 
-// snapshot copies broker 3's data directory, and returns what puts the copy in its place.
+// snapshot copies broker 3's data directory, and returns a function that restores the copy.
 func (s degradedReplica) snapshot() (restore func()) {
 	data, saved := s.Broker(3).Data, filepath.Join(s.t.TempDir(), "saved")
 	s.MustShell(fmt.Sprintf("cp -a '%s' '%s'", data, saved))
@@ -100,8 +102,8 @@ func (s degradedReplica) corruptValue(path, value string) {
 	}
 }
 
-// emptyWithoutATrace restarts broker 3 with a segment that has lost its records, while nothing says
-// that it had any. It then writes x.
+// emptyWithoutATrace restarts broker 3 with a segment that has lost its records, while nothing
+// indicates that it had any. It then writes x.
 func (s degradedReplica) emptyWithoutATrace() {
 	s.Broker(3).Kill()
 	s.Broker(3).ReplayJournal()
@@ -294,7 +296,8 @@ func TestCorruptJournalOfAReplicaLosesNothing(t *testing.T) {
 		s.write("t", rotten, "d")
 		values += " " + rotten + " d"
 		s.Broker(3).Kill()
-		// As after a power cut: the segment lacks what the journal has, and the page cache is gone.
+		// As after a power loss, the segment is missing records that the journal has, and the page
+		// cache is gone.
 		s.MustShell(fmt.Sprintf(`cd '%s' && : >t-0/00000000000000000000.log && `+
 			`: >karst.failed-$(sed -n 's/^directory.id=//p' meta.properties)`, s.logDir()))
 		journals, _ := filepath.Glob(filepath.Join(s.logDir(), "karst.journal-v2-????????????????"))

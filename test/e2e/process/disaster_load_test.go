@@ -56,7 +56,8 @@ func amountOf(r *kgo.Record) int {
 	return amount
 }
 
-// transfers is a producer and a copying group for each protocol. After an error they begin anew.
+// transfers runs a producer and a copying consumer group for each protocol. They restart after an
+// error.
 type transfers struct {
 	bank
 	stop func()
@@ -75,7 +76,7 @@ func startTransfers(b bank) *transfers {
 		running.Go(func() { l.produce(ctx, protocol) })
 		running.Go(func() {
 			for ctx.Err() == nil {
-				_ = b.copy(ctx, protocol, func([]*kgo.Record) bool { // the next member goes on
+				_ = b.copy(ctx, protocol, func([]*kgo.Record) bool { // the next member continues
 					l.count(fmt.Sprint("copier ", protocol), "")
 					return timeutil.Sleep(ctx.Done(), 10*time.Millisecond)
 				})
@@ -134,7 +135,7 @@ func (l *transfers) progress() (committed []string) {
 }
 
 // copy copies debits exactly once, until it fails or more returns false after a commit. Its member
-// is static, so it replaces the one that a backup remembers without a wait.
+// is static, so it replaces the member in a backup without waiting for a timeout.
 func (b bank) copy(ctx context.Context, protocol int, more func(copied []*kgo.Record) bool) error {
 	name := fmt.Sprint("copies-", protocol)
 	s, err := kgo.NewGroupTransactSession(b.options("root", append(transactional(ctx, "copier", protocol),
@@ -168,7 +169,7 @@ func (b bank) copy(ctx context.Context, protocol int, more func(copied []*kgo.Re
 	}
 }
 
-// copyAll copies until it has had the last transfer of each partition, which the judge has written.
+// copyAll copies until it has seen the last transfer of each partition, which verify has written.
 func (b bank) copyAll(ctx context.Context, protocol int) {
 	left := bankPartitions
 	if err := b.copy(ctx, protocol, func(copied []*kgo.Record) bool {

@@ -70,14 +70,15 @@ func TestRestoreAfterAllDisksAreLost(t *testing.T) {
 	}
 }
 
-// bank is a cluster that requires a login.
+// bank is a cluster that requires authentication.
 type bank struct {
 	*proc.Cluster
 	t  *testing.T
 	s3 *s3test.Server
 }
 
-// startBank starts an empty cluster. Unless it owns the store, it knows only its server.
+// startBank starts an empty cluster. Unless it owns the object store, it is configured only with
+// the store's server.
 func startBank(t *testing.T, s3 *s3test.Server, n int, owns bool) bank {
 	settings := append(slices.Clone(scramAndACLs), "offsets.topic.num.partitions=2", "group.initial.rebalance.delay.ms=0",
 		"karst.backup.interval.ms=0", "karst.store.piece.bytes=2048", "karst.store.block.bytes=512",
@@ -129,7 +130,7 @@ func (b bank) kctl(args ...string) {
 	}
 }
 
-// awaitArchiveStatus returns the controller and its status, once ok accepts that.
+// awaitArchiveStatus returns the controller once ok accepts its archive status.
 func (b bank) awaitArchiveStatus(what string, ok func(kctlmsg.ArchiveStatus) bool) (controller *proc.Broker) {
 	b.t.Helper()
 	cl := b.client("root", kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"), kgo.RequestRetries(0))
@@ -179,13 +180,13 @@ func (b bank) setUp() {
 	noError(b.t, err)
 }
 
-// bankBackup is a complete backup, with the transfers that were committed before it was asked for.
+// bankBackup is a complete backup, with the transfers that were committed before it was requested.
 type bankBackup struct {
 	name string
 	has  []string
 }
 
-// backUp makes a complete point after some more transfers, while something else happens.
+// backUp makes a complete backup after some more transfers, and calls meanwhile during it.
 func (l *transfers) backUp(meanwhile func()) bankBackup {
 	l.t.Helper()
 	p := bankBackup{has: l.progress()}
@@ -205,7 +206,8 @@ func (l *transfers) backUp(meanwhile func()) bankBackup {
 	return p
 }
 
-// takeOverUnderKills kills kctl, the controller and another broker while pieces are being read.
+// takeOverUnderKills kills kctl, the controller and another broker while data objects are being
+// read.
 func (b bank) takeOverUnderKills() {
 	b.t.Helper()
 	turns := make(chan struct{})
@@ -229,7 +231,8 @@ func (b bank) takeOverUnderKills() {
 	args := []string{"backup", "restore", "--take-over", "--owner-is-gone", "--yes"}
 	first := b.command(args...)
 	noError(b.t, first.Start())
-	// Planning the restore can read pieces too. A kill during that phase would leave nothing to resume.
+	// Planning the restore can read data objects too. A kill during that phase would leave nothing
+	// to resume.
 	b.awaitArchiveStatus("the restore has started", func(a kctlmsg.ArchiveStatus) bool {
 		if a.Restore.Unfinished() {
 			return true
@@ -258,7 +261,7 @@ func (b bank) takeOverUnderKills() {
 	}
 }
 
-// verify goes on as the users would, and checks all records.
+// verify resumes the applications as users would, and checks all records.
 func (b bank) verify(p bankBackup) {
 	b.t.Helper()
 	ctx := within(b.t)

@@ -14,9 +14,9 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// These are the cases that the seeds of test/chaos/diskrollback do not draw.
+// These are the cases that the seeded tests in test/chaos/diskrollback do not generate.
 
-// recoverFrom takes a lone broker back to a snapshot, by the manual's steps.
+// recoverFrom restores a single broker from a snapshot, following the manual's steps.
 func (s testCluster) recoverFrom(snapshot string) {
 	s.t.Helper()
 	b := s.Broker(1)
@@ -26,7 +26,8 @@ func (s testCluster) recoverFrom(snapshot string) {
 	s.Recover(b).Start()
 }
 
-// requireStrayLog demands a stray log of partition 0 that waits for a person, with the values.
+// requireStrayLog checks that partition 0 has a stray log with the values, which is kept until an
+// operator deletes it.
 func (s testCluster) requireStrayLog(b *proc.Broker, topic string, values ...string) {
 	s.t.Helper()
 	var marks []string
@@ -130,7 +131,8 @@ func TestPreviousReleaseServesARecoveredDirectory(t *testing.T) {
 	}
 }
 
-// mirrored starts two lone brokers, of which the second has copied the records a and b of topic t.
+// mirrored starts two single-broker clusters, of which the second has mirrored the records a and b
+// of the topic t.
 func mirrored(t *testing.T) (source, standby testCluster) {
 	testkit.SlowParallel(t)
 	source, standby = startMirrorClusters(t, 1, 1, proc.Options{})
@@ -148,7 +150,8 @@ func TestMirrorFollowsARecoveredSource(t *testing.T) {
 	source.requireValues("t", "a b lost")
 	standby.awaitEqual("old")
 
-	// Now the copy has a record that the source has forgotten, and only a person may give it up.
+	// The mirror topic now has a record that the source lost in the rollback, and only an operator
+	// may discard it.
 	source.recoverFrom(snapshot)
 	source.commitOne("t", "c")
 	testkit.AwaitCostly(t, func() error {

@@ -14,7 +14,7 @@ import (
 )
 
 // Two replicas have different records at the same offset and leader epoch, as after writes to a
-// cluster whose metadata had gone back. Nobody writes after the recovery.
+// cluster whose metadata was rolled back. No client writes after the recovery.
 func TestFollowerWithDifferentRecordsInTheSameEpochIsRebuilt(t *testing.T) {
 	s := newDegradedReplica(t, "3,1")
 	s.createOnBrokers("same", "3,1", "min.insync.replicas=1")

@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// These tests let 0.2.0 leave a fault behind, start today's broker on its data, and follow
-// doctor's advice.
+// These tests let release 0.2.0 leave a problem behind, start the current build on its data, and
+// follow the doctor's advice.
 
 func releasedBroker(t *testing.T, settings ...string) (*proc.Cluster, *proc.Broker) {
 	t.Helper()
@@ -34,7 +34,7 @@ func noError(t *testing.T, err error) {
 	}
 }
 
-// The markers of a committed transaction are lost, as in a power cut just after EndTxn.
+// The markers of a committed transaction are lost, as in a power loss just after EndTxn.
 func TestDoctorReportsTransactionsThatAReleaseLeftHanging(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, b := releasedBroker(t, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
@@ -43,7 +43,7 @@ func TestDoctorReportsTransactionsThatAReleaseLeftHanging(t *testing.T) {
 	produce(t, client(t, b.Addr), "in", 0, 1, 20)
 	logs, before := filepath.Join(b.Data, "log"), t.TempDir()
 	copyLogs := func() {
-		testkit.Eventually(t, "the logs are copied", func() bool { // a temporary file can vanish meanwhile
+		testkit.Eventually(t, "the logs are copied", func() bool { // a temporary file can disappear meanwhile
 			return os.RemoveAll(before) == nil && os.CopyFS(before, os.DirFS(logs)) == nil
 		})
 	}
@@ -88,7 +88,7 @@ func TestDoctorReportsTransactionsThatAReleaseLeftHanging(t *testing.T) {
 	}
 }
 
-// beforeEndTxn is called when a client has the answer to TxnOffsetCommit.
+// beforeEndTxn is called when a client has received the response to TxnOffsetCommit.
 type beforeEndTxn func()
 
 func (f beforeEndTxn) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {

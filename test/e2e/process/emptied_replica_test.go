@@ -77,7 +77,7 @@ func (a oldRecords) expectAllOnThird() {
 }
 
 func TestUpgradeRepairsAnEmptiedReplica(t *testing.T) {
-	released := proc.Release(t, "0.5.0") // the last whose followers apply retention by themselves
+	released := proc.Release(t, "0.5.0") // the last release whose followers apply retention independently
 	t.Parallel()
 	for name, run := range map[string]func(oldRecords){
 		"it is a follower": func(a oldRecords) {
@@ -88,7 +88,7 @@ func TestUpgradeRepairsAnEmptiedReplica(t *testing.T) {
 		},
 		"it leads while the last copy is down": func(a oldRecords) {
 			b := a.c.Broker(1)
-			b.Kill() // during a clean stop, the release would follow broker 3 and delete its records
+			b.Kill() // in a clean shutdown, the release would follow broker 3 and delete its records
 			a.awaitStored(0, "t-0", 2)
 			a.c.Upgrade()
 			a.awaitStored(1000, "t-0.*-stray", 1)
@@ -106,7 +106,7 @@ func TestUpgradeRepairsAnEmptiedReplica(t *testing.T) {
 }
 
 func TestTrimByAReleasePersistsOnANewDisk(t *testing.T) {
-	a := newOldRecords(t, proc.Release(t, "0.5.0")) // like Kafka, it records no agreed start
+	a := newOldRecords(t, proc.Release(t, "0.5.0")) // like Kafka, it records no agreed log start offset
 	a.c.MustKctl("topic", "trim", "t", "--before-offset", "0:995", "--yes")
 	a.c.Upgrade()
 	a.c.AwaitHealth()

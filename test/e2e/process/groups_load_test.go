@@ -41,14 +41,15 @@ func (m *member) run(ctx context.Context) {
 	}
 }
 
-// place is a member's place in its group: another one means that the group was rebalanced.
+// place identifies a member's position in its group. A change means that the group was rebalanced.
 func (m *member) place() string {
 	id, generation := m.client.GroupMetadata()
 	return fmt.Sprint(id, " ", generation)
 }
 
-// TestManyGroupsStayStable has many groups of many members read from three brokers, each member a client with sockets of its
-// own: once all have joined, no group is rebalanced, and all of them read on.
+// TestManyGroupsStayStable runs many groups with many members against three brokers. Each member is
+// a separate client with its own sockets. Once all have joined, no group may rebalance, and all
+// must keep consuming.
 func TestManyGroupsStayStable(t *testing.T) {
 	testkit.Slow(t)
 	c := proc.NewCluster(t, 3)
@@ -98,7 +99,7 @@ func TestManyGroupsStayStable(t *testing.T) {
 	}
 	used := resources(t, c)
 	from := time.Now()
-	time.Sleep(*groupSteady) // the load goes on; what is looked at is what happened, not how long it took
+	time.Sleep(*groupSteady) // lets the load run; the test checks what happened, not how long it took
 	took := time.Since(from)
 	for _, m := range all {
 		if now := m.place(); now != places[m] || m.moves.Load() != moves[m] {
@@ -119,7 +120,7 @@ func TestManyGroupsStayStable(t *testing.T) {
 	t.Logf("%.0f records a second read by all groups together, during %s", float64(read)/took.Seconds(), took.Round(time.Second))
 }
 
-// groupsAreStable tells whether all groups have all their members and are stable.
+// groupsAreStable reports whether all groups have all their members and are stable.
 func groupsAreStable(ctx context.Context, adm *kadm.Client, groups, members int) bool {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
@@ -139,7 +140,7 @@ func groupsAreStable(ctx context.Context, adm *kadm.Client, groups, members int)
 	return true
 }
 
-// produceSteadily sends records to the topic at a rate a second.
+// produceSteadily sends rate records per second to the topic.
 func produceSteadily(ctx context.Context, cl *kgo.Client, rate int) {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
@@ -155,13 +156,14 @@ func produceSteadily(ctx context.Context, cl *kgo.Client, rate int) {
 	}
 }
 
-// resourceUsage is what a process has taken of the machine.
+// resourceUsage is the memory and CPU time that a process has used.
 type resourceUsage struct {
 	cpu    time.Duration
 	memory int64 // bytes, resident
 }
 
-// resources reads /proc: user and system time stand in fields 14 and 15 of stat, in hundredths of a second.
+// resources reads /proc. User and system time are fields 14 and 15 of stat, in hundredths of a
+// second.
 func resources(t *testing.T, c *proc.Cluster) []resourceUsage {
 	t.Helper()
 	var out []resourceUsage

@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// The coordinator is killed again and again while groups commit: what was answered is there afterwards, and offsets do
-// not go back.
+// The coordinator is killed repeatedly while groups commit. Every acknowledged commit must survive,
+// and offsets must never decrease.
 func TestKilledCoordinatorLosesNoCommit(t *testing.T) {
 	const groups, kills = 8, 4
 	b := proc.New(t, proc.Options{Settings: []string{"offsets.topic.num.partitions=3"}})
@@ -131,7 +131,8 @@ func TestMemberSurvivesAKilledCoordinator(t *testing.T) {
 	}
 }
 
-// The offsets topic that the first broker made with one replica gets three when brokers join, and so outlives the first.
+// The offsets topic that the first broker created with one replica gets three when more brokers
+// join, and so survives the loss of the first.
 func TestOffsetsTopicGetsReplicasAsBrokersJoin(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1, "offsets.topic.num.partitions=3")

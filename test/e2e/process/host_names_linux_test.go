@@ -21,7 +21,8 @@ func (s *site) clusterTLS(host, dir string) []string {
 	}
 }
 
-// Each broker of these clusters is addressed in another way that the releases could run with.
+// Each broker of these clusters uses a different one of the address configurations that the
+// releases accepted.
 func TestUpgradeKeepsBrokersReachable(t *testing.T) {
 	testkit.SlowParallel(t)
 	type broker struct{ settings, certificate string }
@@ -105,7 +106,7 @@ func TestHostNamesWithSeveralOrChangingAddresses(t *testing.T) {
 		"ssh k3 systemctl start karst; kctl cluster health --wait --brokers 3")
 	finish()
 
-	// A member that waits for the others says why.
+	// A broker that waits for the others reports why.
 	s.sh("ssh k2 systemctl stop karst; kill -9 $(cat /run/k[13].service); ssh k2 systemctl start --no-block karst")
 	testkit.Eventually(t, "k2 says why it waits", func() bool {
 		printedText := s.get("http://k2:9644/readyz")

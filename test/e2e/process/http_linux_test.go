@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// TestHTTPPage types the commands of docs/http.md into one shell, and `kctl serve` into another.
+// TestHTTPPage runs the commands of docs/http.md in one shell, and `kctl serve` in another.
 func TestHTTPPage(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newSite(t, siteOptions{})

@@ -16,7 +16,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// mskSite is a source with MSK's login and a topic t, and a machine whose role it accepts.
+// mskSite is a source with MSK's IAM authentication and a topic t, and a machine whose role it
+// accepts.
 type mskSite struct {
 	t       *testing.T
 	iam     *managedkafka.IAM

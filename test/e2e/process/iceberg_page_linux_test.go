@@ -22,7 +22,7 @@ const (
 )
 
 // TestIcebergPage follows docs/iceberg.md against three brokers, and then kills each of them in the
-// middle of a commit. So no role is spared, be it controller, coordinator or leader.
+// middle of a commit. That covers every role: controller, coordinator and leader.
 func TestIcebergPage(t *testing.T) {
 	if *icebergDownloads == "" {
 		t.Skip("slow: `bash .ci/long iceberg` runs it")
@@ -73,8 +73,8 @@ func (s *icebergSite) produce() string {
 		first, len(s.rows))
 }
 
-// pauseInCommit stops Connect's process after the sink has begun to report files, and before it says
-// that the table has them. That time is short, so a kill alone could miss it unnoticed.
+// pauseInCommit suspends Connect's process after the sink has begun to report files, and before it
+// logs that the table has them. That window is short, so a kill alone could miss it unnoticed.
 func (s *icebergSite) pauseInCommit() {
 	s.t.Helper()
 	testkit.Poll(s.t, time.Second, 5*time.Minute, func() error {

@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// The first import would decide where all partitions are, and the other broker would set its only copies aside.
+// The first import would decide where all partitions are, and the other broker would treat its only
+// replicas as stray logs.
 func TestSeveralBrokersDoNotFormAClusterOverExistingLogs(t *testing.T) {
 	t.Parallel()
 	c := proc.NewCluster(t, 2, "karst.import=true")

@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// withoutMetadataLog is a directory of Kafka's whose policies cannot be known, as under ZooKeeper.
+// withoutMetadataLog returns a Kafka log directory whose cleanup policies are unknown, as under
+// ZooKeeper.
 func withoutMetadataLog(t *testing.T) string {
 	logs := unpack(t, kafkaLogs)
 	if err := os.RemoveAll(filepath.Join(logs, "__cluster_metadata-0")); err != nil {
@@ -22,7 +23,7 @@ func withoutMetadataLog(t *testing.T) string {
 
 // doctorReports reports whether kctl doctor has a finding about the policy of a topic.
 func doctorReports(t *testing.T, b *proc.Broker, topic string) bool {
-	out, _ := exec.Command(proc.Binary(t), "doctor", "-b", b.Addr, "-o", "json").Output() // findings are a status
+	out, _ := exec.Command(proc.Binary(t), "doctor", "-b", b.Addr, "-o", "json").Output() // findings make the exit status nonzero
 	return strings.Contains(string(out), "kctl topic alter "+topic+" ")
 }
 

@@ -21,7 +21,8 @@ import (
 
 const kafkaLogs = "../../../storage/testdata/kafka-4.4-logdir.tgz"
 
-// A log directory that Apache Kafka 4.4 wrote and closed is served whole, after somebody has said that it may be.
+// A log directory that Apache Kafka 4.4 wrote and closed is served in full, once the operator has
+// allowed the import.
 func TestImportServesWhatKafkaWrote(t *testing.T) {
 	testkit.SlowParallel(t)
 	logs := unpack(t, kafkaLogs)
@@ -38,7 +39,8 @@ func TestImportServesWhatKafkaWrote(t *testing.T) {
 	requireImported(t, b.Addr)
 	requireText(t, b.Log(), "MkU3OEVBNTcwNTJENDM2Qg") // Kafka's cluster id
 
-	// It is an ordinary log from here on: it takes records and outlives a kill, with the flag still there or without.
+	// From here on it is an ordinary log: it accepts records and survives a kill, with or without
+	// the flag.
 	cl := client(t, b.Addr)
 	for i, topic := range []string{"plain", "zstd", "trimmed"} {
 		_, end := offsets(t, cl, topic)
@@ -57,7 +59,7 @@ func TestImportServesWhatKafkaWrote(t *testing.T) {
 	requireImported(t, b.Addr)
 }
 
-// Each start lives a little longer than the last, until one serves.
+// Each run is killed a little later than the previous one, until one serves clients.
 func TestImportResumesAfterKills(t *testing.T) {
 	testkit.SlowParallel(t)
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + unpack(t, kafkaLogs)}, Flags: []string{"--import"}})
@@ -145,7 +147,8 @@ func requireImported(t *testing.T, addr string) {
 	requireTransactions(t, addr)
 }
 
-// requireTransactions: six transactions of five records, of which the second and the fifth were aborted.
+// requireTransactions expects six transactions of five records, of which the second and the fifth
+// were aborted.
 func requireTransactions(t *testing.T, addr string) {
 	t.Helper()
 	cl := client(t, addr, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(),

@@ -21,13 +21,13 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// scramAndACLs makes the default listener require a login, and switches the authorizer on.
+// scramAndACLs makes the default listener require authentication, and enables the authorizer.
 var scramAndACLs = []string{
 	"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=SCRAM-SHA-512",
 	"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 }
 
-// account logs in with the password NAME-secret.
+// account returns the option that authenticates as a user, with the password NAME-secret.
 func account(user string) kgo.Opt {
 	return kgo.SASL(scram.Auth{User: user, Pass: user + "-secret"}.AsSha512Mechanism())
 }
@@ -45,7 +45,7 @@ func firstUsersTaken(b *proc.Broker) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// First users are created once and never change a password.
+// Initial users are created once, and never change an existing password.
 func TestInitialUsersAreCreatedOnceAtBootstrap(t *testing.T) {
 	testkit.SlowParallel(t)
 	secret := filepath.Join(t.TempDir(), "password")

@@ -31,7 +31,7 @@ func TestEmptyBrokerAtADeadBrokersAddressNeedsAnID(t *testing.T) {
 	}
 	requireText(t, b.Log(), "set node.id=3 to replace that broker")
 
-	b.AddSettings("node.id=3") // on the directory that the refused start has left
+	b.AddSettings("node.id=3") // on the directory that the failed startup has left
 	b.Start()
 	c.AwaitHealth()
 
@@ -55,7 +55,7 @@ func TestABrokerWithoutMetadataKeepsTheIdentityOfItsLogs(t *testing.T) {
 	}
 	survivor := c.Recover(c.Broker(3))
 
-	// A refused start must store nothing that keeps the right one from working.
+	// A failed startup must store nothing that prevents a correct one from working.
 	b := c.Broker(2)
 	b.SetFlags()
 	requireText(t, b.ExpectStartFailure("--id", "4", "--bootstrap"), "belongs to broker 2, but this broker was started with --id 4")

@@ -28,7 +28,7 @@ func TestIdleBrokerStopsWithinASecond(t *testing.T) {
 	cl := client(t, b.Addr)
 	create(t, cl, "idle", 50)
 	produce(t, cl, "idle", 0, 10, 10)
-	// A consumer that waits for records must not hold the stop up.
+	// A consumer that waits for records must not delay the shutdown.
 	c := client(t, b.Addr, kgo.ConsumeTopics("idle"), kgo.FetchMaxWait(10*time.Second))
 	c.PollFetches(within(t))
 	go c.PollFetches(t.Context())
@@ -84,7 +84,8 @@ func TestPortZeroIsPrinted(t *testing.T) {
 	}
 }
 
-// A restart after kill -9 recovers before clients come in; /readyz says so meanwhile.
+// After kill -9, a broker recovers its logs before it serves clients, and /readyz reports that in
+// the meantime.
 func TestReadyOnlyWhenRecovered(t *testing.T) {
 	b := proc.New(t, proc.Options{})
 	b.Start()
@@ -130,12 +131,12 @@ func TestSecondProcessOnTheSameDataIsRejected(t *testing.T) {
 
 	requireNumbers(t, read(t, b.Addr, "first"), 5)
 	b.Kill()
-	b.Start() // the lock has gone with the process
+	b.Start() // the lock was released with the process
 	requireNumbers(t, read(t, b.Addr, "first"), 5)
 }
 
-// A killed process has its data directory until the kernel is done with it. Who starts the next one at once is not sent
-// away.
+// A killed process holds the lock on its data directory until the kernel has finished with it. A
+// broker that is started immediately afterwards must wait instead of failing.
 func TestStartupWaitsForAnExitingProcess(t *testing.T) {
 	b := proc.New(t, proc.Options{})
 	if err := os.MkdirAll(b.Data, 0o755); err != nil {
@@ -160,7 +161,7 @@ func produceTopic(t *testing.T, addr, topic string, n uint64) {
 	produce(t, cl, topic, 0, n, 20)
 }
 
-// The disk of a known log directory is not mounted: an empty directory stands in its place.
+// The disk of a known log directory is not mounted, so the path is an empty directory.
 func TestKnownDirectoryThatIsEmptyIsNotTreatedAsNew(t *testing.T) {
 	b := proc.New(t, proc.Options{})
 	b.Start()
@@ -249,7 +250,7 @@ func TestOtherDirectoriesServeWithoutTheEmptyOne(t *testing.T) {
 	}
 }
 
-// A marker of a clean stop that a later run should have removed says nothing about what that run wrote.
+// A clean shutdown marker that a later run should have removed does not cover what that run wrote.
 func TestStaleCleanShutdownMarkerDoesNotSkipRecovery(t *testing.T) {
 	b := proc.New(t, proc.Options{Settings: []string{"karst.durability=cache", "karst.flush.interval.ms=3600000"}})
 	b.Start()
@@ -285,7 +286,8 @@ func TestStaleCleanShutdownMarkerDoesNotSkipRecovery(t *testing.T) {
 	requireNumbers(t, read(t, b.Addr, "marked"), 20)
 	requireText(t, b.Log(), "clean shutdown marker is invalid")
 
-	// Killed right after the start, before anything was written: the next start recovers again.
+	// The broker is killed right after startup, before anything was written, and must run recovery
+	// again when it restarts.
 	b.Stop()
 	b.Start()
 	b.Kill()

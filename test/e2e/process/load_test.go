@@ -18,9 +18,10 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// A thousand clients take all they can get: they announce the largest frame and send a part of it, leave a frame half
-// sent, or ask and ask and never read an answer. The broker's memory stays bounded, somebody who behaves is served
-// meanwhile, and the memory is free again when they have gone.
+// A thousand clients use all the memory that they can: they announce the largest frame and send
+// part of it, leave a frame half sent, or keep sending requests without reading a response. The
+// broker's memory stays bounded, a well-behaved client is served meanwhile, and the memory is
+// released when they disconnect.
 func TestMemoryStaysBoundedUnderGreedyClients(t *testing.T) {
 	testkit.Slow(t)
 	b := proc.New(t, proc.Options{Settings: []string{"queued.max.request.bytes=67108864"}})
@@ -43,8 +44,9 @@ func TestMemoryStaysBoundedUnderGreedyClients(t *testing.T) {
 	most := int64(0)
 	requireService(t, b, &wg, func() { most = max(most, b.MemoryStat("RssAnon")) })
 	t.Logf("anonymous memory: %d MiB before, at most %d MiB with 1,000 greedy clients", before>>20, most>>20)
-	// The budget for frames and the one for conversions are 64 MiB each; the rest is what a connection costs by itself
-	// (stacks, one chunk of an answer) and what the collector lags behind: it lets the heap double.
+	// The budgets for frames and for conversions are 64 MiB each. The rest is the fixed cost of
+	// each connection (stacks, and one chunk of a response) and the lag of the garbage collector,
+	// which lets the heap double.
 	if limit := before + 512<<20; most > limit {
 		t.Errorf("%d MiB are more than the %d MiB that the limits allow for", most>>20, limit>>20)
 	}
@@ -62,7 +64,7 @@ func TestMemoryStaysBoundedUnderGreedyClients(t *testing.T) {
 	})
 }
 
-// sendGreedily sends until the broker takes no more for a while, or for ever.
+// sendGreedily sends until the broker stops reading for a while, or indefinitely.
 func (w *rawConn) sendGreedily(i int) {
 	_ = w.SetDeadline(time.Now().Add(time.Second))
 	announce := func(bytes, sent int) {
@@ -95,7 +97,8 @@ func (w *rawConn) sendGreedily(i int) {
 	}
 }
 
-// requireService produces and consumes until the others have done their worst; each step has a generous limit.
+// requireService produces and consumes until the greedy clients have finished. Each step has a
+// generous timeout.
 func requireService(t *testing.T, b *proc.Broker, others *sync.WaitGroup, step func()) {
 	t.Helper()
 	done := make(chan struct{})
@@ -130,7 +133,7 @@ func requireService(t *testing.T, b *proc.Broker, others *sync.WaitGroup, step f
 	}
 }
 
-// One producer at full speed leaves the small requests of another client their turn.
+// One producer at full speed must not starve the small requests of another client.
 func TestProducerAtFullSpeedStarvesNobody(t *testing.T) {
 	testkit.Slow(t)
 	b := proc.New(t, proc.Options{
@@ -179,7 +182,7 @@ func TestProducerAtFullSpeedStarvesNobody(t *testing.T) {
 	}
 }
 
-// Whatever clients do, once they have gone nothing of them is left: no goroutine, no descriptor.
+// Whatever clients do, they leak no goroutine and no file descriptor once they have disconnected.
 func TestDisconnectedClientsLeakNothing(t *testing.T) {
 	b := proc.New(t, proc.Options{})
 	b.Start()
@@ -216,7 +219,7 @@ func TestDisconnectedClientsLeakNothing(t *testing.T) {
 	}
 	var g, d int
 	deadline := time.Now().Add(time.Minute)
-	// A few more than before may be at work or kept for later: a file that was opened stays open, up to its bound.
+	// A few more than before may be in use or cached: an opened file stays open, up to the limit.
 	for g, d = settled(); g > goroutines+10 || d > descriptors+30; g, d = settled() {
 		if time.Now().After(deadline) {
 			t.Fatalf("600 clients came and left: goroutines %d -> %d, descriptors %d -> %d", goroutines, g, descriptors, d)
@@ -226,16 +229,16 @@ func TestDisconnectedClientsLeakNothing(t *testing.T) {
 	t.Logf("600 clients came and left: goroutines %d -> %d, descriptors %d -> %d", goroutines, g, descriptors, d)
 }
 
-// leaveInState leaves a connection in one of the states that a client may vanish in.
+// leaveInState puts a connection into one of the states in which a client may disappear.
 func (w *rawConn) leaveInState(i int) {
 	w.t.Helper()
 	switch i % 6 {
-	case 0: // has said nothing
-	case 1: // has been answered
+	case 0: // has sent nothing
+	case 1: // has received a response
 		w.roundTrip(kmsg.NewPtrApiVersionsRequest())
 	case 2: // half a frame
 		_, _ = w.Write([]byte{0, 0, 10, 0, 0, 1})
-	case 3: // parked for ever
+	case 3: // parked indefinitely
 		req := fetchRequest("left", 1<<40, 0, 1<<20)
 		req.Topics[0].Partitions[0].FetchOffset = 0
 		req.MaxWaitMillis, req.MinBytes = 1<<31-1, 1<<30
@@ -244,14 +247,15 @@ func (w *rawConn) leaveInState(i int) {
 		req := fetchRequest("left", 0, 0, 1<<20)
 		req.SessionEpoch = 0
 		w.roundTrip(req)
-	case 5: // an answer that nobody reads
+	case 5: // a response that nobody reads
 		for range 20 {
 			_, _ = w.Write(w.frame(fetchRequest("left", 0, 0, 1<<20)))
 		}
 	}
 }
 
-// More clients connect than there are descriptors. Some are refused; the logs can still be written, rolled and synced.
+// More clients connect than there are file descriptors. Some are rejected, and the logs can still
+// be written, rolled and synced.
 func TestConnectionsLeaveFileDescriptorsForTheLogs(t *testing.T) {
 	testkit.Slow(t)
 	b := proc.New(t, proc.Options{MaxOpenFiles: 128, Settings: []string{"log.segment.bytes=1048576"}})
@@ -262,7 +266,7 @@ func TestConnectionsLeaveFileDescriptorsForTheLogs(t *testing.T) {
 	w := dial(t, b.Addr)
 	w.roundTrip(kmsg.NewPtrApiVersionsRequest())
 	for range 300 {
-		if c, err := net.Dial("tcp", b.Addr); err == nil { // some are reset at once
+		if c, err := net.Dial("tcp", b.Addr); err == nil { // some are reset immediately
 			defer c.Close()
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// startForBrokerLoss starts a cluster of which some brokers will be lost.
+// startForBrokerLoss starts a cluster that will lose some of its brokers.
 func startForBrokerLoss(t *testing.T, brokers int, settings ...string) testCluster {
 	t.Helper()
 	testkit.SlowParallel(t)
@@ -56,7 +56,8 @@ func (s testCluster) requireOutput(command string, status int, texts ...string) 
 	requireText(s.t, strings.Join(strings.Fields(out+printedText), " "), texts...)
 }
 
-// followAllAdvice follows the advice about the topics' own weaknesses, until doctor has no warning.
+// followAllAdvice follows the advice about the topics' own weaknesses, until the doctor reports no
+// warning.
 func (s testCluster) followAllAdvice() {
 	s.t.Helper()
 	testkit.Eventually(s.t, "doctor has no warning", func() bool {
@@ -149,7 +150,8 @@ func TestAdviceAboutAnElectionThatWaitsLetsTheBrokerReturn(t *testing.T) {
 }
 
 func TestAdviceAboutPartitionsOnTwoLostBrokers(t *testing.T) {
-	// With its default of three replicas, the controller would undo the move of the offsets topic.
+	// With its default of three replicas, the controller would undo the reassignment of the offsets
+	// topic.
 	s := startForBrokerLoss(t, 5, "offsets.topic.replication.factor=2")
 	s.createOnBrokers("both", "4,5", "min.insync.replicas=2")
 	s.createOnBrokers("stale", "4,1", "min.insync.replicas=1")

@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// A pager shows comments, and those for tests have commands that delete a broker's data.
+// A pager would show the pages' comments, and the comments for tests contain commands that delete a
+// broker's data.
 func TestInstalledManualOmitsOnlyTheComments(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "the manual")

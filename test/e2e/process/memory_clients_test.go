@@ -23,7 +23,7 @@ import (
 // loadClient is a client of TestMemoryLimitHolds. It repeats one request.
 type loadClient struct {
 	request   []byte
-	sendRate  int // bytes a second; 0: no limit
+	sendRate  int // bytes per second; 0: no limit
 	readRate  int // the same, or never
 	pipelines bool
 	secure    bool
@@ -32,7 +32,7 @@ type loadClient struct {
 
 const never = -1
 
-// loadClients makes the i-th client of each kind.
+// loadClients has, for each kind of client, a function that creates the i-th one.
 var loadClients = map[string]func(c *memoryLoad, i int) loadClient{
 	"slow-60KB-producer": func(c *memoryLoad, _ int) loadClient {
 		return loadClient{request: c.write(batch.None, 1, 60_000), sendRate: 20_000}
@@ -83,7 +83,7 @@ var loadClients = map[string]func(c *memoryLoad, i int) loadClient{
 	},
 }
 
-// memoryLoad is the topics and requests of the members.
+// memoryLoad holds the topics and requests of the load clients.
 type memoryLoad struct {
 	*rawConn
 	addr, secureAddr string
@@ -143,7 +143,7 @@ func produceMany(topic string, partitions int, records []byte) *kmsg.ProduceRequ
 	return req
 }
 
-// write is a Produce request, which all members of a kind share.
+// write returns a Produce request, which all clients of a kind share.
 func (c *memoryLoad) write(codec batch.Codec, partitions, n int) []byte {
 	key := fmt.Sprint(codec, partitions, n)
 	if c.writes[key] == nil {
@@ -187,8 +187,9 @@ func (c *memoryLoad) shareFetch(i int) []byte {
 
 func (c *memoryLoad) connect(m loadClient) loadClient {
 	if !m.secure {
-		// Real clients queue their requests on their own machines. Here a thousand full send buffers
-		// would use up the TCP memory of the broker's, and its kernel would drop everybody's packets.
+		// Real clients queue their requests on their own machines. Here a thousand full send
+		// buffers would use up the TCP memory of the broker's machine, and its kernel would drop
+		// everybody's packets.
 		tcp := dial(c.t, c.addr).Conn.(*net.TCPConn)
 		if err := tcp.SetWriteBuffer(128 << 10); err != nil {
 			c.t.Fatal(err)
@@ -204,7 +205,7 @@ func (c *memoryLoad) connect(m loadClient) loadClient {
 	return m
 }
 
-// run goes on until ctx ends or the broker closes the connection.
+// run continues until ctx ends or the broker closes the connection.
 func (m loadClient) run(ctx context.Context) {
 	var reader sync.WaitGroup
 	defer reader.Wait()
@@ -228,7 +229,7 @@ func (m loadClient) run(ctx context.Context) {
 	}
 }
 
-// copyAtRate copies n bytes at a rate, and reports whether it could.
+// copyAtRate copies n bytes at a rate, and reports whether it succeeded.
 func copyAtRate(ctx context.Context, to io.Writer, from io.Reader, n, rate int) bool {
 	if whole, ok := from.(*bytes.Reader); ok && rate == 0 {
 		_, err := whole.WriteTo(to)

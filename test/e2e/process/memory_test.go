@@ -34,8 +34,9 @@ var (
 	memoryProbeAddr   = flag.String("crowd-probe", "", "set by TestMemoryLimitHolds for its own child: the address to send small requests to")
 )
 
-// Slow and greedy clients of every kind stay within karst.memory.limit, and another client's small
-// requests are answered meanwhile. `make memoryload` runs 1,000 of them with a bound of 100 ms.
+// With slow and greedy clients of every kind, the broker stays within karst.memory.limit, and still
+// responds to another client's small requests. `make memoryload` runs 1,000 of them with a latency
+// bound of 100 ms.
 func TestMemoryLimitHolds(t *testing.T) {
 	testkit.Slow(t)
 	if *memoryProbeAddr != "" {
@@ -96,7 +97,8 @@ func runMemoryLoad(t *testing.T, kinds []string) {
 	b.Await("give the memory back", func() bool { return b.Metric("karst_memory_used_bytes") < 1<<20 })
 }
 
-// startProbe runs probe in a process of its own, where it does not queue behind the crowd's goroutines.
+// startProbe runs probe in its own process, where it does not queue behind the goroutines of the
+// load clients.
 func startProbe(t *testing.T, addr string) (end func()) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestMemoryLimitHolds$", "-test.v",
 		"-crowd-probe="+addr, "-crowd-latency="+memoryLoadLatency.String())
@@ -104,7 +106,7 @@ func startProbe(t *testing.T, addr string) (end func()) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	warmUp, _ := stdout.ReadString(probeReady) // if it fails, Wait says so
+	warmUp, _ := stdout.ReadString(probeReady) // Wait reports a failure
 	return func() {
 		_ = stdin.Close()
 		report, _ := io.ReadAll(stdout)
@@ -148,7 +150,7 @@ func probe(t *testing.T, addr string) {
 	}
 }
 
-// smallRequests are what a client that behaves sends. Each has been answered once.
+// smallRequests returns the requests of a well-behaved client. Each has already succeeded once.
 func smallRequests(t *testing.T, w *rawConn) map[string]func() {
 	write := func(records []byte) func() {
 		return func() {

@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// The notes trail here, so that only the log's leader epoch proves that raft/ is older.
+// The checkpoints in the log directories lag here, so only the log's leader epoch shows that raft/
+// is older.
 func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 	for name, noted := range map[string]bool{"with notes": true, "as a release leaves it": false} {
 		t.Run(name, func(t *testing.T) {
@@ -23,7 +24,8 @@ func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 			b := s.Broker(1)
 			b.Stop()
 			restore, older := copyDisk(t, filepath.Join(b.Data, "raft")), appliedindex.Read(vfs.OS(), b.Data)
-			// The forgotten recoveries have raised the epoch by more than the next one would.
+			// The recoveries that were lost in the rollback have raised the epoch by more than the
+			// next one would.
 			for range 2 {
 				s.MustKctl("cluster", "recover", "--yes", "--data", b.Data)
 			}
@@ -92,7 +94,8 @@ func TestLogsLostInAMetadataRollbackAreKeptWhenTheirNamesAreReused(t *testing.T)
 	s.ApplyDoctorFix("records-lost")
 }
 
-// The recovered broker leads at once, with an open transaction and without the last records.
+// The recovered broker becomes the leader immediately, with an open transaction and without the
+// last records.
 func TestLongerLogWinsAlthoughItsBrokerStartsLater(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
 	s.createOnBrokers("t", "1,2")

@@ -31,7 +31,8 @@ func (s testCluster) awaitWritable(topic, value string) {
 	})
 }
 
-// TestMirrorBackIsRejectedOrFinishes goes through what can hold `back` up, with a topic for each.
+// TestMirrorBackIsRejectedOrFinishes covers the conditions that can block `kctl mirror back`, with
+// a topic for each.
 func TestMirrorBackIsRejectedOrFinishes(t *testing.T) {
 	testkit.SlowParallel(t)
 	source, local := startMirrorClusters(t, 1, 1, proc.Options{})
@@ -58,7 +59,8 @@ func TestMirrorBackIsRejectedOrFinishes(t *testing.T) {
 		t.Helper()
 		return local.mirror(status, append([]string{"back", "old", "--topics", topic}, flags...)...)
 	}
-	// timesOut waits for a refusal that comes at the timeout. A busy machine needs a longer one.
+	// timesOut waits for an error that is returned at the timeout. A busy machine needs a longer
+	// one.
 	timesOut := func(topic, why string) {
 		t.Helper()
 		for timeout := time.Second / 2; ; timeout *= 2 {
@@ -127,8 +129,8 @@ func TestMirrorBackIsRejectedOrFinishes(t *testing.T) {
 	source.requireValues("failed", "a b c d")
 }
 
-// TestMirrorFailbackToKarst returns by a mirror in the other direction. The old source has a record
-// that was never copied in one topic, and none in the other.
+// TestMirrorFailbackToKarst fails back with a mirror in the other direction. In one topic the old
+// source has a record that was never mirrored, and in the other it has none.
 func TestMirrorFailbackToKarst(t *testing.T) {
 	testkit.SlowParallel(t)
 	home, away := startMirrorClusters(t, 1, 1, proc.Options{})
@@ -172,8 +174,9 @@ func TestMirrorFailbackToKarst(t *testing.T) {
 	}
 }
 
-// TestMirrorFailoverDrill fails over, writes, and copies the topic again while a broker is down. That
-// broker returns with the rehearsal's records, under the same topic id and at offsets in use.
+// TestMirrorFailoverDrill fails over, writes, and mirrors the topic again while a broker is down.
+// That broker returns with the drill's records, under the same topic id and at offsets that are in
+// use.
 func TestMirrorFailoverDrill(t *testing.T) {
 	testkit.SlowParallel(t)
 	source, local := startMirrorClusters(t, 1, 3, proc.Options{})
@@ -206,7 +209,7 @@ func TestMirrorFailoverDrill(t *testing.T) {
 	}
 }
 
-// storedBatches reads t-0 from one replica; nil if it does not answer.
+// storedBatches reads t-0 from one replica. It returns nil if the broker does not respond.
 func storedBatches(t *testing.T, b *proc.Broker) []byte {
 	resp, err := requestAt(t, b.Addr, fetchRequest("t", 0, 0, 1<<20))
 	if err != nil {

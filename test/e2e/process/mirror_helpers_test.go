@@ -22,7 +22,8 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// testCluster is one of the two clusters of a mirror.
+// testCluster is a cluster of broker processes with test helpers, such as one of the two clusters
+// of a mirror.
 type testCluster struct {
 	*proc.Cluster
 	t      *testing.T
@@ -30,7 +31,8 @@ type testCluster struct {
 	env    []string
 }
 
-// startMirrorClusters starts a source and a cluster for the copy. o is for all brokers and for kctl.
+// startMirrorClusters starts a source cluster and a destination cluster. o applies to all brokers
+// and to kctl.
 func startMirrorClusters(t *testing.T, sources, copies int, o proc.Options) (source, local testCluster) {
 	t.Helper()
 	o.Settings = append([]string{
@@ -54,7 +56,8 @@ func startMirrorClusters(t *testing.T, sources, copies int, o proc.Options) (sou
 	return source, local
 }
 
-// awaitAllUp starts the brokers that are down, and waits until all serve and all replicas are in sync.
+// awaitAllUp starts the brokers that are down, and waits until all serve clients and all replicas
+// are in sync.
 func (s testCluster) awaitAllUp() {
 	s.t.Helper()
 	s.Start()
@@ -144,7 +147,7 @@ func (j *mirrorJob) kill() {
 	_ = j.wait()             // with any status
 }
 
-// mustSucceed runs the command again, as a user would, if an election outlasts it.
+// mustSucceed runs the command again, as a user would, if it times out during an election.
 func (j *mirrorJob) mustSucceed(t *testing.T) string {
 	t.Helper()
 	const timedOut = 6
@@ -258,15 +261,16 @@ func (s testCluster) groupOffset(topic string) int64 {
 	return -1
 }
 
-// transactor returns an application that writes transactions to the site.
+// transactor returns an application that writes transactions to the cluster.
 func (s testCluster) transactor(partitions int32, padding int, topics ...string) *workload.Transactor {
 	l := newLoad(s.t, s.Bootstrap(), padding, kgo.RequestRetries(3000), kgo.UnknownTopicRetries(-1),
 		kgo.TransactionTimeout(time.Minute))
 	return &workload.Transactor{Load: l, Topics: topics, Partitions: partitions}
 }
 
-// checkTransactions holds the site's copy of a topic to what an application was told at either site. The way back
-// gives records new offsets, so after it they do not count.
+// checkTransactions compares this cluster's topic with the outcomes that an application received
+// from either cluster. A rollback assigns new offsets to records, so offsets are not compared after
+// one.
 func (s testCluster) checkTransactions(load *workload.Transactor, topic string, withOffsets bool) {
 	s.t.Helper()
 	h := load.History()

@@ -17,8 +17,8 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// TestMirrorKilledAtRandom kills the leaders and controllers of both sides in a random order,
-// under transactional load. It kills more at random moments of the cut-over and of the way back.
+// TestMirrorKilledAtRandom kills the leaders and controllers of both clusters in a random order,
+// under transactional load. It kills more at random moments of the cutover and of the rollback.
 func TestMirrorKilledAtRandom(t *testing.T) {
 	testkit.SlowParallel(t)
 	source, local := startMirrorClusters(t, 3, 3, proc.Options{})
@@ -100,8 +100,9 @@ func tableOf(records []*kgo.Record) map[string]string {
 	return table
 }
 
-// TestMirrorKilledAtEachStep holds one mirror at each step of the cut-over, and later at each step
-// of the way back. There it kills kctl with the controller, or with all brokers of both sides.
+// TestMirrorKilledAtEachStep holds one mirror at each step of the cutover, and later at each step
+// of the rollback. It then kills kctl together with the controller, or with all brokers of both
+// clusters.
 func TestMirrorKilledAtEachStep(t *testing.T) {
 	testkit.SlowParallel(t)
 	holds := t.TempDir()
@@ -127,7 +128,7 @@ type mirrorSteps struct {
 	load          *workload.Transactor
 }
 
-// stepsLimit is the source's max.message.bytes. It makes the way back take several batches.
+// stepsLimit is the source's max.message.bytes. It makes the rollback take several batches.
 const stepsLimit = "4000"
 
 func (s *mirrorSteps) create() {

@@ -19,7 +19,7 @@ func (s testCluster) restartAs(binary string, between func()) {
 	}
 }
 
-// A mirror of 0.3.0 has not recorded what it copied.
+// A mirror of release 0.3.0 has not recorded what it mirrored.
 func TestStandbyOfAReleaseFailsOverAndBack(t *testing.T) {
 	testkit.SlowParallel(t)
 	released := proc.Release(t, "0.3.0")

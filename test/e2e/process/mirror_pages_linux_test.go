@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// A person answers the questions of these commands.
+// confirming wraps kctl so that the commands which prompt are confirmed, as a person would.
 const confirming = `kctl() {
 	case "$1 $2" in
 	"mirror failover" | "mirror recover" | "mirror delete" | "topic delete") set -- "$@" --yes ;;
@@ -18,8 +18,8 @@ const confirming = `kctl() {
 	command kctl "$@"
 }`
 
-// followMirrorPage runs the shell blocks and the staging of a page up to a heading, if it has that.
-// It saves a block of properties as source.properties.
+// followMirrorPage runs the shell blocks and the hidden setup commands of a page, up to a heading
+// if the page has it. It saves a block of properties as source.properties.
 func (s *site) followMirrorPage(page, until string, before func(block string)) {
 	s.t.Helper()
 	b, err := os.ReadFile("../../../docs/" + page)
@@ -47,7 +47,8 @@ func (s *site) holds(host, want string) {
 }
 
 // TestMirrorPages follows the mirror's part of docs/migration.md, and then docs/standby.md. The
-// machine k2 is kafka1, where Karst stands in for Kafka, and k4 is standby1 and an empty registry.
+// machine k2 is kafka1, where Karst plays the role of Kafka, and k4 is standby1 and an empty
+// registry.
 func TestMirrorPages(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newSite(t, siteOptions{})

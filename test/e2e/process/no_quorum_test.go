@@ -41,7 +41,7 @@ func TestEveryCommandAndPageReportsALostQuorum(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer resp.Body.Close()
-		body, _ := io.ReadAll(resp.Body) // it is asked again
+		body, _ := io.ReadAll(resp.Body) // the request is retried
 		return string(body)
 	}
 	for _, path := range []string{"/brokers", "/topics", "/groups", "/storage"} {

@@ -17,7 +17,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// webhookReceiver is a webhook's receiver. It notes each message as its event, and each finding as "EVENT ID".
+// webhookReceiver records each message as its event, and each finding as "EVENT ID".
 type webhookReceiver struct {
 	mu     sync.Mutex
 	isDown bool

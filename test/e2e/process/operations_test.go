@@ -15,7 +15,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// machines are what docs/operations.md calls k1, k2 and so on: an address of their own each, a data directory, and one broker.
+// machines are the hosts that docs/operations.md calls k1, k2 and so on. Each has its own address,
+// a data directory and one broker.
 type machines struct {
 	t    *testing.T
 	dir  string
@@ -31,7 +32,7 @@ var (
 
 	// steps are the visible and hidden blocks, each with the line that says where it runs.
 	steps = regexp.MustCompile("(?s)(?:\n(On k[^\n]*):\n)?```sh\n(.*?)```|<!-- staging([^\n]*):\n(.*?)-->")
-	// promptingCommands are the commands that destroy something, and so must ask first.
+	// promptingCommands matches the destructive commands, which must ask for confirmation.
 	promptingCommands = regexp.MustCompile(`(decommission|remove) \d+( --throttle \S+)?$|recover --data \S+$|elect .*--unclean`)
 )
 
@@ -46,7 +47,7 @@ func newMachines(t *testing.T) *machines {
 	return m
 }
 
-// TestOperationsPage does what docs/operations.md says.
+// TestOperationsPage follows docs/operations.md.
 func TestOperationsPage(t *testing.T) {
 	testkit.SlowParallel(t)
 	m := newMachines(t)
@@ -110,7 +111,7 @@ func (m *machines) follow(text string) {
 
 func (m *machines) home(host string) string { return filepath.Join(m.dir, host) }
 
-// translate puts a line into the world of the test.
+// translate adapts a line of the page to the test's addresses and paths.
 func (m *machines) translate(host, line string) string {
 	line = strings.ReplaceAll(line, "/var/lib/karst", m.home(host)+"/data")
 	line = strings.ReplaceAll(line, "/var/backups", m.dir)
@@ -155,7 +156,7 @@ func (m *machines) do(host, line string) {
 	}
 }
 
-// check looks at what a command has said, besides that it succeeded.
+// check verifies the output of a command that has succeeded.
 func (m *machines) check(line, out string) {
 	m.t.Helper()
 	switch {
@@ -166,15 +167,15 @@ func (m *machines) check(line, out string) {
 	}
 }
 
-// shell is a command that is killed, with what it has started, when the test is at its end.
+// shell returns a command that is killed, together with its children, when the test ends.
 func (m *machines) shell(host, line string) *exec.Cmd {
 	cmd := exec.CommandContext(m.t.Context(), "bash", "-c", "set -e -o pipefail; "+line)
 	cmd.Dir, cmd.Env = m.home(host), m.env
 	return cmd
 }
 
-// promise leaves a broker with a promise to another one, whose data is lost before it could form the cluster: the third one
-// could not be reached.
+// promise leaves a broker with a bootstrap promise to another broker, whose data is lost before it
+// could form the cluster because the third one was unreachable.
 func (m *machines) promise(host string) {
 	m.t.Helper()
 	others := map[string]string{"k8": "--id 2 --cluster-advertise k8:1", "k9": "--id 1", host: "--id 3"}
@@ -196,8 +197,8 @@ func (m *machines) promise(host string) {
 	}
 }
 
-// start runs a broker, and waits until it is ready. One that forms a cluster with others is only when they are: it is not
-// waited for.
+// start runs a broker, and waits until it is ready. It does not wait for a broker that bootstraps a
+// cluster with others, which becomes ready only when they run.
 func (m *machines) start(host string) {
 	m.t.Helper()
 	before := len(m.logOf(host))

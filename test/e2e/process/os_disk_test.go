@@ -43,8 +43,9 @@ func freeBytes(t *testing.T, dir string) int64 {
 	return int64(s.Bavail) * s.Bsize
 }
 
-// A disk fills up. Producers are told to try again before nothing is left; reading, deleting, retention and the metadata
-// log go on; when there is room again, so does writing, by itself.
+// A disk fills up. Producers get a retriable error before all space is used. Reads, deletions,
+// retention and the metadata log keep working, and writes resume automatically when there is space
+// again.
 func TestOSFullDiskRejectsWritesAndResumes(t *testing.T) {
 	testkit.NeedsRoot(t)
 	disk := smallDisk(t, "64")
@@ -93,8 +94,8 @@ func TestOSFullDiskRejectsWritesAndResumes(t *testing.T) {
 	w.RequireNoErrors()
 }
 
-// Without a reserve the disk does become full, within an append. The producer learns it, the half of the batch that was
-// written is cut off, and there is nothing to repair.
+// Without a reserve, the disk does become full in the middle of an append. The producer gets an
+// error, the partially written batch is truncated, and there is nothing to repair.
 func TestOSAppendOnAFullDiskLeavesWholeBatches(t *testing.T) {
 	testkit.NeedsRoot(t)
 	disk := smallDisk(t, "64")
@@ -160,7 +161,7 @@ func TestOSAppendResumesWhenAFullDiskHasSpaceAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	rejected := false
-	for range 300 { // until the room that the log has taken ahead is used up
+	for range 300 { // until the log's preallocated space is used up
 		if err := produceOnce(t, b.Addr, "tight", value(acked, 100_000)); err != nil {
 			if err != kerr.KafkaStorageError {
 				t.Fatalf("%v, want KAFKA_STORAGE_ERROR", err)

@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// Followers are never dropped for their lag here, and broker 3 cannot leave by itself.
+// Followers are never removed from the ISR for their lag here, and broker 3 cannot remove itself.
 func TestOSFullMetadataDiskStopsNoProducer(t *testing.T) {
 	testkit.NeedsRoot(t)
 	for name, logsToo := range map[string]bool{"with the logs": true, "alone": false} {

@@ -32,7 +32,8 @@ func TestOSStartupOnAFullDiskReportsWhatToFree(t *testing.T) {
 	if err := os.Remove(filler); err != nil {
 		t.Fatal(err)
 	}
-	// A start that waits goes on by itself. One that failed is repeated.
+	// A broker that is waiting continues its startup automatically. One that has failed is
+	// restarted.
 	testkit.Eventually(t, "the broker serves or has exited", func() bool { return b.ReportedReady() || !b.Running() })
 	if !b.ReportedReady() {
 		b.Kill()
@@ -41,8 +42,8 @@ func TestOSStartupOnAFullDiskReportsWhatToFree(t *testing.T) {
 	requireNumbers(t, read(t, b.Addr, "t"), 10)
 }
 
-// A full XFS cannot create even an empty file. A limit on inodes has that effect, and makes each file
-// that a first start or a restart creates fail in turn.
+// A full XFS cannot create even an empty file. An inode limit has the same effect, and makes the
+// creation of each file fail in turn, both in a new broker and after a restart.
 func TestOSStartupThatCannotCreateAFileReportsWhatToFree(t *testing.T) {
 	testkit.NeedsRoot(t)
 	for _, restart := range []bool{false, true} {
@@ -87,7 +88,8 @@ func TestOSCompatImageTakesOverItsVolumeAndDropsRoot(t *testing.T) {
 	requireNumbers(t, read(t, b.Addr, "t"), 20)
 }
 
-// The broker's user can replace its directories by links, which must not get it other files at the next start as root.
+// The broker's user can replace its directories with symbolic links. That must not give it access
+// to other files when the container is next started as root.
 func TestOSCompatImageFollowsOnlySymlinksOwnedByRoot(t *testing.T) {
 	testkit.NeedsRoot(t)
 	for _, owner := range []int{0, 1001} {

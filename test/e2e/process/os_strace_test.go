@@ -30,7 +30,7 @@ type strace struct {
 	out string
 }
 
-// attach traces all threads of a broker. It needs strace, and the right to trace.
+// attach traces all threads of a broker. It needs strace, and permission to trace.
 func attach(t *testing.T, b *proc.Broker, args ...string) *strace {
 	t.Helper()
 	s := &strace{t: t, out: filepath.Join(t.TempDir(), "strace")}
@@ -198,7 +198,7 @@ func failSyncOfARecord(t *testing.T, size int) {
 	if err := w.produce("synced", oneRecord(value(acked, size))); err != kerr.KafkaStorageError {
 		t.Fatalf("a record whose sync failed: %v, want KAFKA_STORAGE_ERROR", err)
 	}
-	s.detach() // the disk works again; nobody asks it
+	s.detach() // the disk works again, but is not retried
 	if err := w.produce("synced", oneRecord(value(acked, 100))); err != kerr.KafkaStorageError {
 		t.Errorf("after the failed sync: %v, want KAFKA_STORAGE_ERROR", err)
 	}
@@ -232,7 +232,8 @@ func failSyncOfARecord(t *testing.T, size int) {
 	}
 }
 
-// The metadata log has no second try either: the process ends and says why. What was acknowledged is there afterwards.
+// A failed sync of the metadata log is not retried either: the process exits and reports why.
+// Everything that was acknowledged survives.
 func TestOSFailedSyncOfTheMetadataLogEndsTheProcess(t *testing.T) {
 	testkit.NeedsRoot(t)
 	b := proc.New(t, proc.Options{Settings: []string{"karst.metadata.stall.ms=3600000"}})

@@ -21,7 +21,7 @@ import (
 // The disk is thinly provisioned, and its pool runs full while the kernel writes the segments back.
 func TestOSOneRestartRecoversFromFailedWritebacks(t *testing.T) {
 	testkit.NeedsRoot(t)
-	for _, end := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} { // only a stop learns of the errors
+	for _, end := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} { // only a clean shutdown sees the errors
 		t.Run("journal "+end.String(), func(t *testing.T) {
 			failWriteBacks(t, end, true)
 		})

@@ -37,8 +37,9 @@ var (
 	reconnectDelay       = flag.Duration("strangers-pause", 3*time.Second, "after which a stranger that was closed dials again")
 )
 
-// On each port, 5,000 connections that never log in are silent, slow or oversized, and come back
-// when they are closed. They share their address with the honest clients and the other brokers.
+// On each port, 5,000 connections that never authenticate are silent, slow or oversized, and
+// reconnect when they are closed. They share their address with the legitimate clients and the
+// other brokers.
 func TestUnauthenticatedConnectionsOnEveryPortBlockNoClient(t *testing.T) {
 	testkit.Slow(t)
 	if vfs.DescriptorLimit() < uint64(2**unauthenticatedCount) {
@@ -74,7 +75,7 @@ func TestUnauthenticatedConnectionsOnEveryPortBlockNoClient(t *testing.T) {
 			sample := func() bool { peak = max(peak, target.MemoryStat("RssAnon")); return true }
 			target.Await("meet the strangers", func() bool { return sample() && s.came.Load() >= int64(*unauthenticatedCount) })
 			t.Logf("all have connected after %v", time.Since(start))
-			// On the strangers' port, the login stands behind them all.
+			// On the flooded port, the authentication queues behind all of them.
 			slowest := max(timeAuthentication(t, secure[0], nil), timeAuthentication(t, secure[1], trust), timeHTTPAuthentication(t, target.HTTP))
 			target.Await("read the strangers", func() bool { return sample() && s.sent.Load() >= int64(*unauthenticatedCount*2/3) })
 			if port.name == "cluster" || port.name == "gossip" {
@@ -94,8 +95,8 @@ func TestUnauthenticatedConnectionsOnEveryPortBlockNoClient(t *testing.T) {
 	requireText(t, target.Log(), "too many unauthenticated connections")
 }
 
-// startProtectedCluster has a gossip key and TLS between its brokers. Broker 1 also has a SASL_PLAINTEXT
-// and a SASL_SSL listener, whose addresses are returned.
+// startProtectedCluster starts a cluster with a gossip key and TLS between its brokers. Broker 1
+// also has a SASL_PLAINTEXT and a SASL_SSL listener, whose addresses are returned.
 func startProtectedCluster(t *testing.T) (c *proc.Cluster, secure [2]string, trust *tls.Config) {
 	c = proc.NewClusterOf(t, 3, func(int) proc.Options { return proc.Options{Env: []string{"GOGC=100"}} })
 	dir := t.TempDir()
@@ -125,11 +126,12 @@ func startProtectedCluster(t *testing.T) (c *proc.Cluster, secure [2]string, tru
 	return c, secure, &tls.Config{RootCAs: ca.Pool(), ServerName: "127.0.0.1"}
 }
 
-// unauthenticatedConns counts those that have connected, and those that have sent their opening or were
-// closed.
+// unauthenticatedConns counts the connections that have been opened, and those that have sent their
+// opening bytes or were closed.
 type unauthenticatedConns struct{ came, sent atomic.Int64 }
 
-// openUnauthenticatedConns keeps the connections up until the test ends. Each sends one of the openings.
+// openUnauthenticatedConns keeps the connections open until the test ends. Each sends one of the
+// openings.
 func openUnauthenticatedConns(t *testing.T, addr string, openings [][]byte) *unauthenticatedConns {
 	s := new(unauthenticatedConns)
 	var running sync.WaitGroup
@@ -149,7 +151,8 @@ func openUnauthenticatedConns(t *testing.T, addr string, openings [][]byte) *una
 	return s
 }
 
-// holdConnection returns when the broker closes the connection. All its errors are such ends.
+// holdConnection returns when the broker closes the connection. Every error is treated as such a
+// close.
 func holdConnection(ctx context.Context, addr string, opening []byte, came, sent func()) {
 	nc, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if errors.Is(err, syscall.ECONNRESET) { // closed before this goroutine had its turn
@@ -178,7 +181,7 @@ func clientHello(t *testing.T) []byte {
 	defer ended.Wait()
 	defer func() { _ = server.Close() }()
 	config := &tls.Config{ServerName: "broker", CurvePreferences: []tls.CurveID{tls.X25519}}
-	ended.Go(func() { _ = tls.Client(client, config).Handshake() }) // it gets no answer
+	ended.Go(func() { _ = tls.Client(client, config).Handshake() }) // it gets no response
 	hello := make([]byte, 16<<10)
 	n, err := server.Read(hello)
 	if err != nil {
@@ -187,7 +190,7 @@ func clientHello(t *testing.T) []byte {
 	return hello[:n]
 }
 
-// longNames is a request whose names a connection keeps.
+// longNames returns a request with long names that the broker keeps for the connection.
 func longNames() []byte {
 	name := strings.Repeat("x", 30_000)
 	req := &kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: name, ClientSoftwareVersion: name}
@@ -203,7 +206,7 @@ func emptyHeaders(n int) []byte {
 	return append(text, "\r\n"...)
 }
 
-// untilDone returns how long it took until try succeeded. Clients try again, too.
+// untilDone returns how long it took until try succeeded. Real clients retry too.
 func untilDone(t *testing.T, what string, try func(context.Context) error) time.Duration {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -241,7 +244,7 @@ func timeHTTPAuthentication(t *testing.T, addr string) time.Duration {
 		if err != nil {
 			return err
 		}
-		req.Header.Set("X-Forwarded-For", "192.0.2.1") // or it would be let in without a login
+		req.Header.Set("X-Forwarded-For", "192.0.2.1") // or it would be admitted without authentication
 		resp, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(req)
 		if err != nil {
 			return err
@@ -267,7 +270,7 @@ func TestHTTPConnectionsDoNotExhaustFileDescriptors(t *testing.T) {
 		t.Cleanup(func() { _ = nc.Close() })
 		_, _ = nc.Write(emptyHeaders(0)) // the broker may have closed it
 	}
-	timeHTTPAuthentication(t, b.HTTP) // it stands behind them all
+	timeHTTPAuthentication(t, b.HTTP) // it queues behind all of them
 	if n := b.OpenFDs(); n > 200 {
 		t.Errorf("%d descriptors", n)
 	}

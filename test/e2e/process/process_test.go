@@ -1,5 +1,6 @@
-// Package process tests what needs a whole broker: a process with its signals, descriptors, memory and data directory, or
-// a clock that is set while it runs. What needs root or strace has the build tag ostest (make ostest).
+// Package process tests behaviour that needs a whole broker: a process with its signals, file
+// descriptors, memory and data directory, or a clock that is changed while it runs. Tests that need
+// root or strace have the build tag ostest (make ostest).
 package process
 
 import (
@@ -25,8 +26,9 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
 
-// client is a client that is closed when the test ends. It retries soon, since the tests stop brokers.
-// The default of 20 retries would then be used up before a busy broker has loaded a coordinator.
+// client returns a client that is closed when the test ends. It has a short retry backoff, since
+// the tests stop brokers, and more retries than the default of 20, which would be used up before a
+// busy broker has loaded a coordinator.
 func client(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	cl, err := kgo.NewClient(append([]kgo.Opt{
@@ -61,7 +63,8 @@ func create(t *testing.T, cl *kgo.Client, topic string, partitions int32, config
 	}
 }
 
-// value n: the number, size bytes that follow from it, and a checksum over all.
+// value returns the value of record n: the number, size bytes derived from it, and a checksum over
+// both.
 func value(n uint64, size int) []byte {
 	v := binary.BigEndian.AppendUint64(make([]byte, 0, size+12), n)
 	for i := range size {
@@ -110,7 +113,7 @@ func read(t *testing.T, addr, topic string, opts ...kgo.Opt) []*kgo.Record {
 	return records
 }
 
-// offsets is where partition 0 of a topic starts and ends.
+// offsets returns the start and end offsets of a topic's partition 0.
 func offsets(t *testing.T, cl *kgo.Client, topic string) (start, end int64) {
 	t.Helper()
 	adm := kadm.NewClient(cl)
@@ -166,7 +169,7 @@ func oneRecord(v []byte) []byte {
 	return raw
 }
 
-// rawConn is a connection without a client behind it.
+// rawConn is a connection to a broker without a client library.
 type rawConn struct {
 	net.Conn
 	t *testing.T
@@ -189,7 +192,7 @@ func (w *rawConn) frame(req kmsg.Request) []byte {
 	return kmsg.NewRequestFormatter(kmsg.FormatterClientID("wire")).AppendRequest(nil, req, w.n)
 }
 
-// roundTrip sends a request of the version that is set in it and waits for the answer.
+// roundTrip sends a request with the version that is set in it, and waits for the response.
 func (w *rawConn) roundTrip(req kmsg.Request) kmsg.Response {
 	w.t.Helper()
 	_ = w.SetDeadline(time.Now().Add(time.Minute))
@@ -255,7 +258,7 @@ func fetchRequest(topic string, from int64, wait time.Duration, maxBytes int32) 
 	return req
 }
 
-// requireText checks that a text has every one of the words.
+// requireText checks that a text contains every one of the words.
 func requireText(t *testing.T, text string, words ...string) {
 	t.Helper()
 	for _, w := range words {

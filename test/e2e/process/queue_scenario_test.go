@@ -30,7 +30,8 @@ while [ -e hold ]; do echo "$job" > held; sleep 0.2; done
 case $job in bad*) exit 65;; flaky*) [ "$JOB_DELIVERY" -ge 2 ] || exit 1;; esac
 sleep 0.05; echo "$job" >> done`
 
-// queueScenario is the group g on the topic jobs, whose partition 0 never has a transaction.
+// queueScenario is the share group g on the topic "jobs", whose partition 0 never has a
+// transaction.
 type queueScenario struct {
 	*proc.Cluster
 	*rand.Rand
@@ -44,8 +45,8 @@ type queueScenario struct {
 	first     [3]int64      // no earlier offset may be counted
 }
 
-// TestQueueScenario draws starts, signals, restarts, deletions and transactions. Each job must then be
-// done, waiting, a dead letter or counted as lost.
+// TestQueueScenario runs a random sequence of worker startups, signals, restarts, deletions and
+// transactions. Each job must then be done, pending, in the dead-letter queue, or counted as lost.
 func TestQueueScenario(t *testing.T) {
 	testkit.SlowParallel(t)
 	for seed := 1; seed <= *queueSeeds; seed++ {
@@ -186,8 +187,8 @@ func (s *queueScenario) startWorker() {
 	s.workers = append(s.workers, w)
 }
 
-// signalWorkers signals the process groups of the n oldest workers, as a terminal does. It then lets
-// held jobs go on, since a worker finishes its job after SIGTERM.
+// signalWorkers signals the process groups of the n oldest workers, as a terminal does. It then
+// unblocks the held jobs, since a worker finishes its job after SIGTERM.
 func (s *queueScenario) signalWorkers(n int) {
 	oldest := s.workers[:n]
 	s.workers = s.workers[n:]
@@ -250,8 +251,9 @@ func (s *queueScenario) describe() (d describedQueue) {
 	return d
 }
 
-// verify compares the counts with what the programs have done. They may be higher only by jobs whose
-// acceptance no worker has seen confirmed, and by deleted or waiting offsets that hold no job.
+// verify compares the counts with what the programs have done. The counts may be higher only
+// because of jobs whose acceptance no worker has seen confirmed, and of deleted or pending offsets
+// that hold no job.
 func (s *queueScenario) verify() error {
 	d, printedText, done := s.describe(), s.file("said"), strings.Fields(s.file("done"))
 	deadLetters := strings.Fields(s.kctl("consume dlq.jobs -s start --exit"))

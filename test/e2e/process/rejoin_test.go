@@ -62,7 +62,8 @@ func TestBrokerRejoinsWithItsOriginalDisk(t *testing.T) {
 	s.requireWorking(map[string]string{"only": "a b c", "all": "a b c"})
 }
 
-// The start without the disk gets the broker's id, and fails before it registers.
+// The broker that starts without the disk gets the original broker's id, and fails before it
+// registers.
 func TestOriginalDiskRejoinsAfterAFailedStartup(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
 	b := s.Broker(3)
@@ -93,7 +94,7 @@ func TestOriginalDiskDisplacesNoBrokerAndUndoesNoRemoval(t *testing.T) {
 	}
 	noErrors(t, os.RemoveAll(filepath.Join(old.Data, "raft")))
 	requireText(t, old.ExpectStartFailure(), "this broker was removed")
-	noErrors(t, os.Remove(filepath.Join(old.Data, "cluster.json"))) // as the message says
+	noErrors(t, os.Remove(filepath.Join(old.Data, "cluster.json"))) // as the message instructs
 	old.Start()
 }
 
@@ -127,7 +128,7 @@ func TestBrokerWithOlderMetadataRejoins(t *testing.T) {
 func TestRaftLeaderRevealsOlderMetadata(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
 	round := 0
-	// A round tells the leader nothing if an election comes between, or no heartbeat does.
+	// An attempt reveals nothing to the leader if an election intervenes, or if no heartbeat does.
 	testkit.Eventually(t, "an older copy loses its Raft server", func() bool {
 		b := s.Broker(controller(t, s.Cluster)%3 + 1)
 		b.Stop()
@@ -144,7 +145,8 @@ func TestRaftLeaderRevealsOlderMetadata(t *testing.T) {
 	s.awaitVoters()
 }
 
-// A broker that is killed while it registers may lack that entry, which the others have committed.
+// A broker that is killed while it registers may be missing that entry, which the others have
+// committed.
 func TestMissedRegistrationIsNotAMetadataRollback(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
 	b := s.Broker(3)
@@ -200,7 +202,7 @@ func TestOnlyReplicaIsDeletedUnderARunningBroker(t *testing.T) {
 	s.createOnBrokers("only", "1", "karst.durability=fsync")
 	b := s.Broker(1)
 	noErrors(t, os.Rename(filepath.Join(b.Data, "log", "only-0"), filepath.Join(t.TempDir(), "taken")))
-	for range 2 { // the next start knows it too
+	for range 2 { // it is still reported after a restart
 		s.AwaitFinding("replicas-offline")
 		s.requireOutput("cluster health", 10, "log-damaged only-0")
 		b.Stop()

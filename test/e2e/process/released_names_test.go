@@ -86,7 +86,7 @@ func namesOf(t *testing.T, binary string) map[string]bool {
 			add("key "+command, firstWord, output(append(slices.Clip(path), "-o", "schema")...))
 		}
 		list := commandList.FindString(help)
-		if len(path) == 0 && list == "" { // it has headings, and leaves Kafka's tools to a command
+		if len(path) == 0 && list == "" { // it has headings, and lists Kafka's tools in a separate command
 			list, _, _ = strings.Cut(help, "\nKafka's tools:")
 			list += "\n  kafka-tools\n" + wholeLine.ReplaceAllString(output("kafka-tools"), "  $1")
 		}

@@ -121,7 +121,7 @@ func openReleasedData(t *testing.T, released string, level int, stop func(*proc.
 	}
 }
 
-// checkRestored compares a restored cluster with what the release showed. The restore aborts the
+// checkRestored compares a restored cluster with what the release served. The restore aborts the
 // open transaction, so only the committed records of that topic are compared.
 func (a *agedCluster) checkRestored(s testCluster) {
 	a.Helper()
@@ -243,7 +243,7 @@ func (r *releasedCluster) createMirror() {
 	r.source.write("mirrored", "a", "b")
 	r.mirror(0, "create", "source", "--from", r.source.address())
 	r.mirror(0, "status", "source", "--wait")
-	r.source.Stop() // so that only the release can have copied these records
+	r.source.Stop() // so that only the release can have mirrored these records
 }
 
 func (r *releasedCluster) checkMirror() {

@@ -17,7 +17,7 @@ import (
 
 const aDay, aYear = 24 * time.Hour, 365 * 24 * time.Hour
 
-// writeAged gives each of three partitions a record of an age.
+// writeAged writes a record of the given age to each of three partitions.
 func writeAged(t *testing.T, cl *kgo.Client, topic string, age time.Duration) {
 	t.Helper()
 	for p := range int32(3) {
@@ -28,7 +28,8 @@ func writeAged(t *testing.T, cl *kgo.Client, topic string, age time.Duration) {
 	}
 }
 
-// awaitKept waits until a topic serves this many records. Only their timestamps keep them.
+// awaitKept waits until a topic serves this many records. Only their timestamps protect them from
+// retention.
 func awaitKept(t *testing.T, c *proc.Cluster, cl *kgo.Client, topic string, want int64) {
 	t.Helper()
 	testkit.AwaitCostly(t, func() error {

@@ -24,7 +24,8 @@ import (
 
 var timeRevocation = flag.Bool("time-revocation", false, "demand that a revocation takes at most 2 s")
 
-// securedCluster has the first users root, ann and bob, whom every start would create.
+// securedCluster has the initial users root, ann and bob, who are configured on every broker at
+// every startup.
 type securedCluster struct {
 	*proc.Cluster
 	t *testing.T
@@ -44,14 +45,14 @@ func startSecuredCluster(t *testing.T) securedCluster {
 	return c
 }
 
-// as runs kctl with a user's login, through broker 1.
+// as runs kctl with a user's credentials, through broker 1.
 func (c securedCluster) as(user string, args ...string) (out string, status int) {
 	stdout, stderr, status := c.Kctl(append(args, "-b", c.Broker(1).Addr, "-X", "security.protocol=SASL_PLAINTEXT",
 		"-X", "sasl.mechanism=SCRAM-SHA-512", "-X", "sasl.username="+user, "-X", "sasl.password="+user+"-secret")...)
 	return stdout + strings.Join(strings.Fields(stderr), " "), status
 }
 
-// awaitOutput repeats a command of root until it says a text with an exit status.
+// awaitOutput repeats a command as root until it prints a text and exits with a status.
 func (c securedCluster) awaitOutput(text string, status int, args ...string) {
 	c.t.Helper()
 	var out string
@@ -67,7 +68,7 @@ func (c securedCluster) awaitOutput(text string, status int, args ...string) {
 	})
 }
 
-// session logs in once. The function that it returns reports whether that very connection is
+// session authenticates once. The returned function reports whether that same connection is still
 // served.
 func (c securedCluster) session(b *proc.Broker, user string) (served func() bool) {
 	var dialed atomic.Bool
@@ -95,7 +96,8 @@ func (c securedCluster) restart(b *proc.Broker) {
 	b.Start()
 }
 
-// A revocation names the brokers that have not confirmed; a deleted first user stays deleted.
+// A revocation lists the brokers that have not confirmed it, and a deleted initial user stays
+// deleted.
 func TestRevocationReachesEveryBroker(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := startSecuredCluster(t)
@@ -117,7 +119,7 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 		}
 	}
 
-	// A suspended broker is named, and ends the connection when it returns.
+	// A suspended broker is listed, and closes the connection when it resumes.
 	away := c.Broker(3)
 	served := c.awaitSession(away, "ann")
 	away.Signal(syscall.SIGSTOP)
@@ -128,7 +130,7 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 		t.Error("bob's connection has ended too")
 	}
 
-	// A killed broker has no connections. It does not bring the first administrator back.
+	// A killed broker has no connections. It does not recreate the initial administrator.
 	away.Kill()
 	c.awaitOutput("broker 3 is stopped", 0, "user", "revoke", "ann")
 	out, status := c.as("root", "user", "delete", "root", "--yes", "--allow-lockout")
@@ -142,7 +144,7 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 		t.Fatal("the deleted administrator is back")
 	}
 
-	// The way back in.
+	// An administrator can regain access.
 	password := filepath.Join(t.TempDir(), "root.pw")
 	if err := os.WriteFile(password, []byte("root-secret"), 0o600); err != nil {
 		t.Fatal(err)

@@ -104,7 +104,8 @@ func allInSync(t *testing.T, cl *kgo.Client) bool {
 	return true
 }
 
-// followInGroup reads a topic in the background. The result waits for n different records and ends the consumer.
+// followInGroup consumes a topic in the background. The returned function waits for n different
+// records and closes the consumer.
 func followInGroup(t *testing.T, topic string, opts ...kgo.Opt) func(n int) {
 	cl := client(t, "", append([]kgo.Opt{kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(200 * time.Millisecond)}, opts...)...)
 	ctx, cancel := context.WithCancel(t.Context())

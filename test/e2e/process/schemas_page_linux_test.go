@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// TestSchemasPage follows docs/schemas.md on the administrator's machine. Karst also stands in
-// for the old cluster and its registry.
+// TestSchemasPage follows docs/schemas.md on the administrator's machine. Karst also plays the role
+// of the old cluster and its registry.
 func TestSchemasPage(t *testing.T) {
 	testkit.SlowParallel(t)
 	for _, program := range []string{"curl", "jq"} {

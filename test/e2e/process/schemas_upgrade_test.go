@@ -15,7 +15,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// awaitRegistry repeats a call at one broker until its answer has a status, and returns the answer.
+// awaitRegistry repeats a call to one broker until the response has a status, and returns the
+// response.
 func awaitRegistry(t *testing.T, b *proc.Broker, status int, method, uri, body string) (reply string) {
 	t.Helper()
 	cl := client(t, b.Addr, kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"))
@@ -113,7 +114,8 @@ func requireProxyKey(s testCluster, proxy, want string) {
 	}
 }
 
-// requireJSONWaitsForTheSetting takes the id of a schema whose pattern looks ahead to refuse "no".
+// requireJSONWaitsForTheSetting takes the id of a schema whose pattern uses a lookahead to reject
+// "no".
 func requireJSONWaitsForTheSetting(s testCluster, proxy string, id int32) {
 	requireText(s.t, s.AwaitFinding("setting-outdated").Subject, "karst.json.confluent")
 	produce := fmt.Sprintf(`echo '"no"' | kctl produce own --value-schema id:%d`, id)

@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// buffer is what a process writes, to be read while it does.
+// buffer collects a process's output, and can be read while the process writes.
 type buffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -84,7 +84,7 @@ func portsFree(base int) bool {
 	return true
 }
 
-// TestClusterScriptReportsWhichBrokerDied: a port is taken, and the script fails with the broker and the port.
+// When a port is in use, the script fails and reports the broker and the port.
 func TestClusterScriptReportsWhichBrokerDied(t *testing.T) {
 	testkit.Slow(t)
 	var base int
@@ -114,7 +114,8 @@ func TestClusterScriptReportsWhichBrokerDied(t *testing.T) {
 	})
 }
 
-// TestClusterScriptRunsThreeBrokers, and ends them when it is stopped.
+// TestClusterScriptRunsThreeBrokers also checks that the script stops the brokers when it is
+// stopped.
 func TestClusterScriptRunsThreeBrokers(t *testing.T) {
 	testkit.Slow(t)
 	base := freeBase(t)

@@ -26,7 +26,7 @@ func (s *site) trust() *tls.Config {
 	return &tls.Config{RootCAs: roots}
 }
 
-// authOptions is how a user of the guide connects.
+// authOptions returns the options with which a user of the guide connects.
 func (s *site) authOptions(user string) []kgo.Opt {
 	auth := scram.Auth{User: user, Pass: strings.TrimSpace(s.read(user + ".pw"))}
 	return []kgo.Opt{s.dialer(s.trust()), kgo.SASL(auth.AsSha512Mechanism())}
@@ -43,7 +43,7 @@ func (s *site) get(url string) string {
 		return err.Error()
 	}
 	defer func() { _ = resp.Body.Close() }() // it was only read
-	body, _ := io.ReadAll(resp.Body)         // a part fails the comparison
+	body, _ := io.ReadAll(resp.Body)         // a partial body fails the comparison
 	return resp.Status + " " + string(body)
 }
 
@@ -99,7 +99,7 @@ func TestSecurityGuide(t *testing.T) {
 	rotation := s.section("credentials.md", "Rotate the cluster CA or the gossip key")
 	s.follow(rotation, func(block string) {
 		d.AwaitAcks(20)
-		if strings.Contains(block, "rotate ca add") { // a step waits for the copy of the one before
+		if strings.Contains(block, "rotate ca add") { // a step waits until the previous one's files are copied
 			requireText(t, s.sh("cp -r certs early; kctl cluster rotate ca add --dir early\n"+
 				"if kctl cluster rotate ca use --dir early --timeout 2s; then exit 1; fi; test -e early/*.next"), "broker")
 		}
@@ -114,7 +114,7 @@ func TestSecurityGuide(t *testing.T) {
 			t.Errorf("the certificate in %s: %v", dir, err)
 		}
 	}
-	// A new broker gets nowhere with the old gossip key, and joins without a restart once it has the
+	// A new broker cannot join with the old gossip key, and joins without a restart once it has the
 	// new one.
 	s.sh("kctl cluster certs k4 --install-dir /etc/karst/certs; cp -r certs/k4 k4; cp before/gossip.key k4\n" +
 		"tar -C k4 -c . | ssh k4 'install -d -o karst /etc/karst/certs; sudo -u karst tar -C /etc/karst/certs -x'")
@@ -124,7 +124,8 @@ func TestSecurityGuide(t *testing.T) {
 	s.sh("ssh k4 'cat >/etc/karst/certs/gossip.key' <certs/k4/gossip.key; kctl cluster health --wait --brokers 4")
 }
 
-// greetClusterPort shows a certificate, sends an invalid kind of stream, and returns how that ends.
+// greetClusterPort presents a certificate, sends an invalid stream type, and returns the resulting
+// error.
 func (s *site) greetClusterPort(host string, pair tls.Certificate) error {
 	c, err := s.dial(within(s.t), "tcp", host+":9093")
 	s.check(err)
@@ -136,7 +137,7 @@ func (s *site) greetClusterPort(host string, pair tls.Certificate) error {
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil },
 	})
 	s.check(secure.Handshake())
-	_, _ = secure.Write([]byte{0}) // after a refusal it may fail; the read has the reason
+	_, _ = secure.Write([]byte{0}) // may fail after a rejection; the read returns the reason
 	_, err = secure.Read(make([]byte, 1))
 	return err
 }
@@ -164,7 +165,7 @@ func TestSecuringARunningCluster(t *testing.T) {
 	s.follow(s.section("security.md", "Secure a running cluster"), func(block string) {
 		d.AwaitAcks(20)
 		served()
-		switch { // what the text before the block asks of the clients
+		switch { // what the text before the block requires of the clients
 		case strings.Contains(block, "only=k3"):
 			move("http", "k1", "k2")
 		case strings.Contains(block, "only='k1 k2'"):

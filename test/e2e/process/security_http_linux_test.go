@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// httpCalls are what the users of the security guide ask of the HTTP ports.
+// httpCalls are the requests that the users of the security guide send to the HTTP ports.
 var httpCalls = []struct{ user, method, path, kind, body string }{
 	{"app", "POST", ":8081/subjects/orders-value/versions", "application/json", `{"schema":"\"string\""}`},
 	{"shipper", "POST", ":8082/v1/topics/logs/records", "text/plain", "line"},
@@ -22,9 +22,9 @@ var httpCalls = []struct{ user, method, path, kind, body string }{
 	{"scraper", "GET", ":9644/metrics", "", ""},
 }
 
-// httpClients repeat httpCalls on some hosts, and log in if the scheme is https. As real clients do,
-// they retry after a lost connection or a server's error. Any other refusal fails the test.
-// served waits until each call has succeeded anew on each host.
+// httpClients repeats httpCalls on some hosts, and authenticates if the scheme is https. Like real
+// clients, they retry after a lost connection or a server error. Any other error fails the test.
+// served waits until each call has succeeded again on each host.
 func (s *site) httpClients(scheme string, hosts ...string) (served, stop func()) {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	transport := &http.Transport{DialContext: s.dial, DisableKeepAlives: true}
@@ -66,7 +66,7 @@ func (s *site) httpClients(scheme string, hosts ...string) (served, stop func())
 	}, stop
 }
 
-// callOnce notes a success, and returns an error for an answer after which a client gives up.
+// callOnce records a success, and returns an error for a response that a client would not retry.
 func callOnce(client *http.Client, req *http.Request, body string, succeeded *atomic.Bool) (rejection error) {
 	req.Body, req.ContentLength = io.NopCloser(strings.NewReader(body)), int64(len(body))
 	if resp, err := client.Do(req); err == nil {

@@ -25,11 +25,11 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// A site is an administrator's machine and the machines k1 to k4, on which pages run as they are
-// printed. Each has namespaces of its own: a network that leads to the others only, and an /etc
-// whose hosts file has Debian's "127.0.1.1 NAME". The package is installed on k1 to k4. The scripts
-// in testdata/site build that, and stand in for ssh, sudo and systemctl. All processes of a site
-// end with its first one.
+// A site is an administrator's machine and the machines k1 to k4, on which the manual's commands
+// run exactly as printed. Each machine has its own namespaces: a network that reaches only the
+// other machines, and an /etc whose hosts file has Debian's "127.0.1.1 NAME". The package is
+// installed on k1 to k4. The scripts in testdata/site build this environment, and fake ssh, sudo
+// and systemctl. All processes of a site exit with its first one.
 type site struct {
 	t   *testing.T
 	dir string // the administrator's home; it also has each machine's /etc and log
@@ -101,11 +101,11 @@ func (s *site) read(name string) string {
 }
 
 func (s *site) log(host string) string {
-	text, _ := os.ReadFile(filepath.Join(s.dir, host+".log")) // there is none before the first start
+	text, _ := os.ReadFile(filepath.Join(s.dir, host+".log")) // the file does not exist until the broker has run
 	return string(text)
 }
 
-// try types a script into the administrator's shell, which keeps its functions and exports.
+// try runs a script in the administrator's shell, which keeps its functions and exports.
 func (s *site) try(script string) (string, error) {
 	ctx, cancel := context.WithTimeout(s.t.Context(), 3*time.Minute)
 	defer cancel()
@@ -242,7 +242,7 @@ func (s *site) inNetwork(open func() error) error {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		runtime.LockOSThread() // for good: the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
 		if err = unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err == nil {
 			err = open()
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// Each broker starts alone, as after the installation of a package, and gets the settings of a
-// cluster only then. The test then follows the findings' advice, or empties every broker.
+// Each broker first starts standalone, as after the installation of a package, and only then gets
+// the settings of a cluster. The test then follows the findings' advice, or empties every broker.
 func TestAccidentallySplitClusterIsReportedAndFixed(t *testing.T) {
 	testkit.SlowParallel(t)
 	for name, kept := range map[string]int{"keep one": 1, "start afresh": 0} {
@@ -68,7 +68,8 @@ func splitInThree(t *testing.T) *proc.Cluster {
 	return c
 }
 
-// awaitOutput repeats a command until it has a status, and its two outputs have all texts.
+// awaitOutput repeats a command until it exits with a status, and its stdout and stderr together
+// contain all texts.
 func awaitOutput(t *testing.T, c *proc.Cluster, want int, args []string, texts ...string) (all string) {
 	t.Helper()
 	testkit.Eventually(t, "kctl "+strings.Join(args, " ")+" says "+strings.Join(texts, ", "), func() bool {

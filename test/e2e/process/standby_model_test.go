@@ -10,11 +10,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// This file is the judge of the seeded tests: what each of two sites must hold, by the rules of
-// docs/mirror.md and docs/standby.md. It knows what the users have done and what `recover` has
-// listed, and uses no code of the product. It does not predict the offsets of markers, so it takes
-// the offset of each record from its producer, and the start and end of a log from the last read
-// that agreed with it. Every value is unique, so a value shows which step has written it.
+// This file is the model that the seeded standby tests check against. It computes what each of two
+// sites must hold, by the rules of docs/mirror.md and docs/standby.md. It knows what the users have
+// done and what `recover` has listed, and uses no product code. It does not predict the offsets of
+// markers, so it takes the offset of each record from its producer, and the start and end of a log
+// from the last read that agreed with it. Every value is unique, so a value identifies the step
+// that wrote it.
 
 const modelPartitions = 2 // of every topic
 
@@ -44,12 +45,13 @@ func (r modelRecord) in(records []modelRecord) bool {
 type modelLog struct {
 	records    []modelRecord // also those that compaction may have removed
 	start, end int64
-	// keepsOlder says that the log has records which its source had trimmed before the adoption.
+	// keepsOlder indicates that the log has records which its source had trimmed before the
+	// adoption.
 	keepsOlder bool
 	// missingBelow is the offset below which only the source has records, until `recover` fetches them.
 	missingBelow int64
-	// mayHaveDiverged says that the site was lost with records or an open transaction from the offset
-	// agreedEnd on, which the other site may not share.
+	// mayHaveDiverged indicates that the site was lost with records or an open transaction from the
+	// offset agreedEnd on, which the other site may not share.
 	mayHaveDiverged bool
 	agreedEnd       int64
 }
@@ -88,7 +90,7 @@ func (l *modelLog) readable() (records []modelRecord) {
 }
 
 type modelTopic struct {
-	birth     int // tells a topic from an earlier one of its name
+	birth     int // distinguishes a topic from an earlier one with its name
 	compacted bool
 	logs      [modelPartitions]modelLog
 
@@ -104,7 +106,8 @@ const (
 	factQuota           factKind = "the quota of client"
 )
 
-// fact names something that a site holds besides its topics.
+// fact identifies something that a site holds besides its topics: an offset, a permission or a
+// quota.
 type fact struct {
 	kind      factKind
 	owner     string // a group, a user or a client id
@@ -154,7 +157,8 @@ func (m siteModel) endTransaction(outcome recordOutcome) {
 	}
 }
 
-// pairModel is the site that clients use, and the other site, which is its copy or will become it.
+// pairModel is the live site, which clients use, and the other site, which mirrors it or will do
+// so.
 type pairModel struct {
 	live, other siteModel
 	// copiedBirths and copiedFacts have the topics and facts that were ever on both sites.
@@ -162,9 +166,11 @@ type pairModel struct {
 	copiedFacts  map[fact]bool
 	// revokedUnseen has the permissions that a site revoked just before it was lost.
 	revokedUnseen map[fact]bool
-	// keptAtCut has the offsets that only the other site has, if they are where its log was cut.
+	// keptAtCut has the offsets that only the other site has, if they are at the offset where its
+	// log was truncated.
 	keptAtCut map[fact]int64
-	// ownRetention says that the mirror excludes the retention, and so ignores deletions.
+	// ownRetention indicates that the mirror excludes the retention settings, and so ignores
+	// deletions.
 	ownRetention bool
 }
 
@@ -174,14 +180,15 @@ func newPairModel() pairModel {
 	}
 }
 
-// deletedTopics returns the copies whose topics the live site has deleted and not created again.
+// deletedTopics returns the mirror topics whose source topics the live site has deleted and not
+// created again.
 func (m *pairModel) deletedTopics() []string {
 	return slices.DeleteFunc(m.other.topicNames(), func(name string) bool {
 		return m.live.topics[name] != nil || !m.copiedBirths[m.other.topics[name].birth]
 	})
 }
 
-// adopt notes what the other site keeps when a new mirror takes its topics over.
+// adopt records what the other site keeps when a new mirror adopts its topics.
 func (m *pairModel) adopt() {
 	clear(m.keptAtCut)
 	for name, t := range m.other.topics {
@@ -212,7 +219,8 @@ type listedLoss struct {
 	} `json:"aborted_transactions"`
 }
 
-// discard removes what `recover` has listed from the other site. It objects to a needless loss.
+// discard removes what `recover` has listed from the other site. It returns an error for an
+// unnecessary loss.
 func (m *pairModel) discard(loss listedLoss) (err error) {
 	what := fmt.Sprintf("recover gives up the offsets from %d to %d of %s-%d (%s)",
 		loss.From, loss.To, loss.Topic, loss.Partition, loss.Reason)
@@ -220,7 +228,7 @@ func (m *pairModel) discard(loss listedLoss) (err error) {
 	switch {
 	case source == nil:
 		return fmt.Errorf("%s, but the live site has no such topic", what)
-	case source.compacted && t == nil: // its first copy may have missed tombstones
+	case source.compacted && t == nil: // its initial sync may have missed tombstones
 		return nil
 	case t == nil:
 		return fmt.Errorf("%s, but that is a new copy of a topic that has lost nothing", what)
@@ -268,15 +276,15 @@ func (m *pairModel) moveKeptOffset(f fact, to int64) {
 }
 
 // restartKeptOffsets moves the groups that only the other site has to the start of a partition that
-// is copied anew, since nothing shows that they have read the new records.
+// is mirrored again from scratch, since nothing shows that they have read the new records.
 func (m *pairModel) restartKeptOffsets(topic string, partition int32) {
 	for _, f := range m.keptOffsets(topic, partition) {
 		m.moveKeptOffset(f, m.live.topics[topic].logs[partition].start)
 	}
 }
 
-// followTrim moves the kept offsets that are at the cut up to a new log start, below which their
-// groups would be reset.
+// followTrim advances the kept offsets that are at the truncation offset to a new log start offset,
+// below which their groups would be reset.
 func (m *pairModel) followTrim(topic string, partition int32, start int64) {
 	for _, f := range m.keptOffsets(topic, partition) {
 		if at, ok := m.keptAtCut[f]; ok {
@@ -285,8 +293,8 @@ func (m *pairModel) followTrim(topic string, partition int32, start int64) {
 	}
 }
 
-// caughtUp returns what the other site holds once its mirror has caught up. It objects if that
-// would remove a record which only the other site has, and which `recover` has not listed.
+// caughtUp returns what the other site holds once its mirror has caught up. It returns an error if
+// that would remove a record which only the other site has, and which `recover` has not listed.
 func (m *pairModel) caughtUp() (siteModel, error) {
 	next := siteModel{maps.Clone(m.other.topics), maps.Clone(m.other.facts)}
 	for _, name := range m.live.topicNames() {
@@ -337,7 +345,7 @@ func unlistedLoss(name string, source, old *modelTopic) error {
 	return nil
 }
 
-// noteMirrored takes the result of caughtUp for the state of the other site.
+// noteMirrored makes the result of caughtUp the state of the other site.
 func (m *pairModel) noteMirrored(next siteModel) {
 	m.other = next
 	for _, t := range m.live.topics {
@@ -348,7 +356,7 @@ func (m *pairModel) noteMirrored(next siteModel) {
 	}
 }
 
-// emptiedByCutover names a partition of the copy from which a cut-over would delete all records.
+// emptiedByCutover returns a mirror partition from which a cutover would delete all records.
 func (m *pairModel) emptiedByCutover() (partition string, found bool) {
 	for _, name := range m.live.topicNames() {
 		for p, l := range m.live.topics[name].logs {
@@ -362,7 +370,7 @@ func (m *pairModel) emptiedByCutover() (partition string, found bool) {
 }
 
 // hasEmptyPartition reports whether the live site has trimmed a partition up to its end. Unlike
-// emptiedByCutover, it includes a copy that has only markers and aborted records.
+// emptiedByCutover, it includes a mirror partition that has only markers and aborted records.
 func (m *pairModel) hasEmptyPartition() bool {
 	for _, t := range m.live.topics {
 		if slices.ContainsFunc(t.logs[:], func(l modelLog) bool { return l.start == l.end }) {
@@ -372,7 +380,7 @@ func (m *pairModel) hasEmptyPartition() bool {
 	return false
 }
 
-// shortensRetention reports whether a cut-over would give a copy a shorter retention.
+// shortensRetention reports whether a cutover would give a mirror topic a shorter retention.
 func (m *pairModel) shortensRetention() bool {
 	for name, source := range m.live.topics {
 		t := m.other.topics[name]
@@ -406,8 +414,9 @@ func (m *pairModel) cutOver(keepRecords bool) error {
 	return nil
 }
 
-// failOver makes the other site the live one, with what it has now. It objects if the listing
-// hides a transaction that is aborted, or claims that nothing is missing where something is.
+// failOver makes the other site the live one, with what it has now. It returns an error if the
+// listing omits a transaction that is aborted, or reports that nothing is missing where something
+// is.
 func (m *pairModel) failOver(listed []listedLoss) error {
 	for _, name := range m.other.topicNames() {
 		if m.live.topics[name] != nil {
@@ -437,8 +446,7 @@ func (m *pairModel) failOver(listed []listedLoss) error {
 	return nil
 }
 
-// differences says in which points the content that a client has read is not what the site must
-// hold.
+// differences lists how the content that a client has read differs from what the site must hold.
 func (m siteModel) differences(found siteContent) (wrong []string) {
 	for _, name := range slices.Sorted(maps.Keys(found.topics)) {
 		if m.topics[name] == nil {

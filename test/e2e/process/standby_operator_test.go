@@ -23,7 +23,7 @@ type seededRun struct {
 	t      *testing.T
 	random *rand.Rand
 	seed   int
-	store  string // a directory for an object store, which outlives the brokers
+	store  string // a directory for an object store, which survives the brokers
 	steps  int
 	sites  [2]namedSite
 }
@@ -113,7 +113,7 @@ func mirrorJSON[T any](site namedSite, args ...string) (result T, err error) {
 	return result, json.Unmarshal([]byte(out), &result)
 }
 
-// service is some topics with their groups and users, which clients use at one site at a time.
+// service is a set of topics with their groups and users, which clients use at one site at a time.
 type service struct {
 	*seededRun
 	pairModel
@@ -126,10 +126,10 @@ type service struct {
 	hasQuotas   bool
 
 	home                namedSite // the site at which it begins and ends
-	homeMirror          string    // the name of the mirror that copies it from there
-	returnMirror        string    // the name of the mirror that copies it back
+	homeMirror          string    // the name of the mirror from that site
+	returnMirror        string    // the name of the failback mirror
 	liveSite, otherSite namedSite
-	mirrored            bool // a mirror copies it now
+	mirrored            bool // a mirror is replicating it now
 
 	producer *kgo.Client // of the last transaction
 	revoked  []fact      // permissions that can be granted again
@@ -149,7 +149,7 @@ func (s *service) step(format string, args ...any) int {
 
 func (s *service) atHome() bool { return s.liveSite.name == s.home.name }
 
-// mirrorName names the mirror that copies from the live site.
+// mirrorName returns the name of the mirror whose source is the live site.
 func (s *service) mirrorName() string {
 	if s.atHome() {
 		return s.homeMirror
@@ -157,7 +157,7 @@ func (s *service) mirrorName() string {
 	return s.returnMirror
 }
 
-// compare returns an error that lists all in which a site differs from a model.
+// compare returns an error that lists every difference between a site and a model.
 func (s *service) compare(role string, site namedSite, want siteModel) error {
 	found, err := site.content(s.prefix)
 	if err != nil {
@@ -170,8 +170,8 @@ func (s *service) compare(role string, site namedSite, want siteModel) error {
 	return nil
 }
 
-// checkLiveSite demands that the live site holds what the model says. It has to poll, because markers are
-// written, and other brokers learn of a change, only after the client has got its answer.
+// checkLiveSite checks that the live site matches the model. It has to poll, because markers are
+// written, and other brokers learn of a change, only after the client has received its response.
 func (s *service) checkLiveSite() {
 	s.t.Helper()
 	testkit.AwaitCostly(s.t, func() error { return s.compare("the live site", s.liveSite, s.live) })
@@ -192,8 +192,8 @@ func (s *service) failedTopics() (failed []string, err error) {
 	return failed, err
 }
 
-// catchUp waits until the copy holds what the model says, and treats failed partitions as the
-// manual advises. It does nothing while no mirror copies.
+// catchUp waits until the other site matches the model, and handles failed partitions as the manual
+// advises. It does nothing while no mirror is running.
 func (s *service) catchUp() {
 	s.t.Helper()
 	if !s.mirrored {
@@ -221,8 +221,8 @@ func (s *service) catchUp() {
 	})
 }
 
-// deleteFailedMirrorTopics deletes the copies of topics that the live site has deleted. Until then, the
-// mirror must show them as failed, and must neither recover nor cut over.
+// deleteFailedMirrorTopics deletes the mirror topics whose source topics the live site has deleted.
+// Until then, the mirror must show them as failed, and must neither recover nor cut over.
 func (s *service) deleteFailedMirrorTopics() {
 	s.t.Helper()
 	for _, topic := range s.deletedTopics() {
@@ -251,7 +251,8 @@ func (s *service) requireRejection(why string, args ...string) {
 	}
 }
 
-// recoverIfAdvised runs `recover` if the status says so, and tells the model what it has listed.
+// recoverIfAdvised runs `recover` if the status recommends it, and applies the losses that it lists
+// to the model.
 func (s *service) recoverIfAdvised(status string) error {
 	s.t.Helper()
 	if failed, err := s.failedTopics(); len(failed) == 0 && !strings.Contains(status, "kctl mirror recover") {
@@ -273,7 +274,7 @@ func (s *service) recoverIfAdvised(status string) error {
 	return nil
 }
 
-// createMirror makes the other site a copy of the live one.
+// createMirror makes the other site a mirror of the live one.
 func (s *service) createMirror() {
 	args := append([]string{"create", s.mirrorName(), "--from", s.liveSite.address()}, s.filters...)
 	s.ownRetention = s.smallStandby && s.atHome()
@@ -288,7 +289,8 @@ func (s *service) createMirror() {
 	s.checkLiveSite()
 }
 
-// reverseMirror follows a switch. After a return, it first deletes the two mirrors that have ended.
+// reverseMirror runs after a switch. After a failback, it first deletes the two mirrors that have
+// ended.
 func (s *service) reverseMirror() {
 	if s.atHome() {
 		s.operate(s.liveSite, "delete", s.returnMirror, "--yes")
@@ -299,8 +301,8 @@ func (s *service) reverseMirror() {
 	s.createMirror()
 }
 
-// switchPlanned cuts over. Users work until just before it, and a transaction is open when it
-// begins. The broker that has said "done" may be killed at once.
+// switchPlanned cuts over. Users work until just before the cutover, and a transaction is open when
+// it begins. The broker that has reported "done" may be killed immediately afterwards.
 func (s *service) switchPlanned() {
 	s.catchUp()
 	s.operate(s.otherSite, "verify", s.mirrorName(), "--wait", "60s")
@@ -331,8 +333,8 @@ func (s *service) switchPlanned() {
 	s.checkOwnSettings()
 }
 
-// cutOverOrRecover runs a cut-over. A compacted partition may fail at any time, because it keeps
-// its tombstones for only a second. The operator then recovers it, and tries again.
+// cutOverOrRecover runs a cutover. A compacted partition may fail at any time, because it keeps its
+// tombstones for only a second. The operator then recovers it, and tries again.
 func (s *service) cutOverOrRecover(args []string) {
 	s.t.Helper()
 	for left := 3; ; left-- {
@@ -349,7 +351,7 @@ func (s *service) cutOverOrRecover(args []string) {
 	}
 }
 
-// switchUnplanned loses the live site with changes that were never copied, and fails over. The
+// switchUnplanned loses the live site with changes that were never mirrored, and fails over. The
 // other site is down while users make them. The lost site stays down.
 func (s *service) switchUnplanned() {
 	s.play(s.trim, s.writeOrders, s.beginTransaction)

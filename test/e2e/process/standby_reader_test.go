@@ -14,9 +14,9 @@ import (
 	"github.com/karstlog/karst/internal/util/groupoffsets"
 )
 
-// This file reads all that a site holds, with franz-go and Kafka's requests only. It sends the
-// fetches itself, because a consumer cannot tell that it has reached the end of a log whose last
-// batches are empty, or belong to an open transaction.
+// This file reads all that a site holds, with franz-go and Kafka's APIs only. It sends the fetches
+// itself, because a consumer cannot detect the end of a log whose last batches are empty, or belong
+// to an open transaction.
 
 type siteContent struct {
 	topics map[string]topicContent

@@ -7,9 +7,9 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// TestStandbyFailsOverAndBackTwice moves the clients from the main site to the standby and back, twice.
-// Two of the switches are planned, and the main site is lost at least once. Users work before and
-// after each new mirror is created.
+// TestStandbyFailsOverAndBackTwice switches the clients from the primary site to the standby and
+// back, twice. Two of the switches are planned, and the primary is lost at least once. Users work
+// before and after each new mirror is created.
 func TestStandbyFailsOverAndBackTwice(t *testing.T) {
 	testkit.SlowParallel(t)
 	forEachSeed(t, "main", "standby", func(r *seededRun) {
@@ -94,7 +94,7 @@ func (r *seededRun) newActiveService(home, away namedSite, filter string) *servi
 	return s
 }
 
-// workOn plays every kind of step for each service, in a random order. It judges all services after
+// workOn runs every kind of step for each service, in a random order. It checks all services after
 // each step.
 func workOn(services ...*service) {
 	var steps []func()
@@ -109,7 +109,7 @@ func workOn(services ...*service) {
 	}
 }
 
-// finishService demands that the copy is ready for the next switch.
+// finishService checks that the mirror is ready for the next switch.
 func finishService(s *service) {
 	s.catchUp()
 	s.operate(s.otherSite, "verify", s.mirrorName(), "--wait", "60s")

@@ -6,14 +6,14 @@ import (
 	"slices"
 )
 
-// This file is the part of the judge that knows which settings a topic must have.
+// This file is the part of the model that computes which settings a topic must have.
 
-// modelSettings is what users have made of a topic's settings at one site.
+// modelSettings is the result of the users' changes to a topic's settings at one site.
 type modelSettings struct {
 	bornAt string            // the site whose defaults the topic has
 	chosen map[string]string // without the retention, and what only one site has; "" if unset
 	// changed has the names that users have set or unset here since a failover. It is nil if the
-	// topic has not come by a failover.
+	// topic has not been through a failover.
 	changed map[string]bool
 
 	retention int64
@@ -56,7 +56,8 @@ func (t *modelSettings) followsRetention(source modelSettings) bool {
 	return t.sourceRetention == 0 || source.retention < t.sourceRetention || source.retention >= t.retention
 }
 
-// following returns the settings of a copy that has caught up. t is zero for a new copy.
+// following returns the settings of a mirror topic that has caught up. t is zero for a new mirror
+// topic.
 func (t *modelSettings) following(source modelSettings, ownRetention bool) modelSettings {
 	next := *t
 	next.bornAt, next.chosen, next.changed = source.bornAt, maps.Clone(source.chosen), nil
@@ -93,8 +94,9 @@ func (t *modelSettings) differences(topic string, found topicContent) (wrong []s
 	return wrong
 }
 
-// unexpectedOverrides lists what is wrong with the own settings of a topic that is no copy. Besides those of
-// its users, it has just the defaults of its first site that this site does not share.
+// unexpectedOverrides lists what is wrong with the settings that are set on a topic that is not a
+// mirror topic. Besides its users' settings, it must have only the defaults of its first site that
+// this site does not share.
 func (t *modelSettings) unexpectedOverrides(found topicContent, site string,
 	defaults map[string]map[string]string,
 ) (wrong []string) {

@@ -15,7 +15,8 @@ import (
 
 // This file has the ways in which the two sites of a seeded test differ.
 
-// siteTraits are drawn for each seed. The first seed has all that go together.
+// siteTraits are chosen at random for each seed. The first seed has all traits that can be
+// combined.
 type siteTraits struct {
 	tiered, backedUp bool // the main site's topics
 	restored         bool // the main site loses its disks too, when it is lost for the last time
@@ -25,7 +26,7 @@ type siteTraits struct {
 
 var tiering = map[string]string{"remote.storage.enable": "true", "local.retention.ms": "1"}
 
-// drawTraits restarts the sites with what it has drawn.
+// drawTraits chooses the traits, and restarts the sites with them.
 func (s *service) drawTraits() {
 	draw := func() bool { return s.seed == 1 || s.random.IntN(2) == 0 }
 	s.siteTraits = siteTraits{tiered: draw(), backedUp: draw(), otherDefaults: draw(), smallStandby: s.seed%4 == 2}
@@ -52,7 +53,8 @@ func (s *service) drawTraits() {
 	}
 }
 
-// age is how old a record says it is. Those from before the first mirror are history.
+// age returns how far in the past a new record's timestamp is. Records from before the first mirror
+// are history.
 func (s *service) age() time.Duration {
 	if s.smallStandby && len(s.copiedBirths) == 0 {
 		return 10 * 24 * time.Hour
@@ -60,7 +62,7 @@ func (s *service) age() time.Duration {
 	return 0
 }
 
-// dropHistory gives the standby's copy of a topic a retention that its first records are past.
+// dropHistory gives a mirror topic on the standby a retention that its first records exceed.
 func (s *service) dropHistory() {
 	s.stepAt(s.otherSite, "keep orders for a day")
 	s.otherSite.MustKctl("topic", "alter", "orders", "-c", fmt.Sprint("retention.ms=", dayMillis))
@@ -106,7 +108,7 @@ func (s *service) restoreHome() {
 		s.home.ApplyDoctorFix("retention-raised")
 	}
 	s.other.endTransaction(recordAborted)
-	// Nothing tells how old the backup is, so what the standby has wins.
+	// Nothing indicates how old the backup is, so the standby's state takes precedence.
 	clear(s.revokedUnseen)
 	for f := range s.other.facts {
 		s.copiedFacts[f] = s.copiedFacts[f] || f.kind != factOffset
@@ -119,7 +121,8 @@ func (s *service) restoreHome() {
 	}
 }
 
-// checkOwnSettings follows a switch. The test goes on after a failure, since no step depends on it.
+// checkOwnSettings runs after a switch. The test continues after a failure, since no step depends
+// on it.
 func (s *service) checkOwnSettings() {
 	var found siteContent
 	testkit.AwaitCostly(s.t, func() (err error) {
@@ -128,7 +131,7 @@ func (s *service) checkOwnSettings() {
 	})
 	for _, name := range s.live.topicNames() {
 		wrong := s.live.topics[name].unexpectedOverrides(found.topics[name], s.liveSite.name, s.defaults)
-		if s.ownRetention { // a copy that excludes the retention has none
+		if s.ownRetention { // a mirror topic that excludes the retention has none
 			wrong = slices.DeleteFunc(wrong, func(setting string) bool { return setting == "retention.bytes=-1" })
 		}
 		if len(wrong) > 0 {

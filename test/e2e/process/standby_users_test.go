@@ -16,14 +16,14 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// This file has what users do on the live site. Each step acts through franz-go and then changes
-// the model. The steps keep to cases in which the manual allows only one result. So a step that
-// removes something first lets the mirror catch up, where the copy's state would otherwise depend
-// on a race. What a site creates just before it is lost gets a name that was never used.
+// This file has what users do on the live site. Each step acts through franz-go and then updates
+// the model. The steps are limited to cases in which the manual allows only one result. So a step
+// that removes something first lets the mirror catch up, if the mirror's state would otherwise
+// depend on a race. What a site creates just before it is lost gets a name that was never used.
 
 const dayMillis = int64(24 * time.Hour / time.Millisecond)
 
-// quickSteps returns the steps after which a cut-over needs no decision of the operator.
+// quickSteps returns the steps after which a cutover needs no decision from the operator.
 func (s *service) quickSteps() []func() {
 	return []func(){
 		s.write, s.write, s.transact, s.updateTable, s.trim, s.changeRetention, s.changeMessageLimit, s.createTopic,
@@ -36,7 +36,7 @@ func (s *service) allSteps() []func() {
 	return append(s.quickSteps(), s.deleteTopic, s.replaceTopic, s.maybeKill)
 }
 
-// play runs steps, and judges the live site after each.
+// play runs steps, and checks the live site after each.
 func (s *service) play(steps ...func()) {
 	for _, step := range steps {
 		step()
@@ -422,7 +422,7 @@ func (s *service) revokeSome() []fact {
 	return permissions
 }
 
-// grantAgain leaves out a permission that a lost site has revoked too. No mirror could tell this
+// grantAgain skips a permission that a lost site has revoked too. No mirror could distinguish this
 // grant from the one which that site has revoked.
 func (s *service) grantAgain() {
 	s.revoked = slices.DeleteFunc(s.revoked, func(f fact) bool { return s.revokedUnseen[f] || s.live.facts[f] != "" })
@@ -457,8 +457,8 @@ func (s *service) changeQuota() {
 	})
 }
 
-// workUnmirrored is what users do between the last copy and the loss of the live site. A transaction
-// is open when it begins.
+// workUnmirrored is what users do after the mirror last caught up and before the live site is lost.
+// A transaction is open when it begins.
 func (s *service) workUnmirrored() {
 	s.play(
 		func() {
@@ -475,7 +475,7 @@ func (s *service) workUnmirrored() {
 	}
 	s.play(s.writeOrders)
 	if offsets := s.factsOf(factOffset); len(offsets) > 0 {
-		// The group that was never copied must not point at records that will be given up.
+		// The group that was never mirrored must not point at records that will be discarded.
 		f := pickOne(s.random, offsets)
 		s.play(func() { s.writeTo(f.resource) })
 		if s.copiedFacts[f] {

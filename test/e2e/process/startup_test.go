@@ -49,7 +49,7 @@ func kafkaBrokers(t *testing.T, n, nVoters int, binary string) []*proc.Broker {
 // awaitMetadata waits until the metadata of one broker satisfies ok.
 func awaitMetadata(t *testing.T, addr, what string, ok func(*kmsg.MetadataResponse) bool) {
 	t.Helper()
-	seed := client(t, addr).SeedBrokers()[0] // kadm would answer from its cache, or ask another broker
+	seed := client(t, addr).SeedBrokers()[0] // kadm would use its cache, or query another broker
 	testkit.Eventually(t, addr+" lists "+what, func() bool {
 		m, err := kmsg.NewPtrMetadataRequest().RequestWith(within(t), seed)
 		return err == nil && ok(m)

@@ -15,13 +15,14 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// statusChecker compares what kctl says of a cluster with what is so.
+// statusChecker compares what kctl reports about a cluster with the cluster's actual state.
 type statusChecker struct {
 	t *testing.T
 	c *proc.Cluster
 }
 
-// TestStatusIsAccurateDuringFailures while brokers are killed, stand still and are restarted, and while the quorum is lost.
+// TestStatusIsAccurateDuringFailures checks the status while brokers are killed, suspended and
+// restarted, and while the quorum is lost.
 func TestStatusIsAccurateDuringFailures(t *testing.T) {
 	testkit.Slow(t)
 	c, d := started(t, 3)
@@ -52,15 +53,15 @@ func TestStatusIsAccurateDuringFailures(t *testing.T) {
 	d.Verify(c.Bootstrap()[0])
 }
 
-// awaitHealthy waits until kctl calls the cluster healthy, and checks that it is.
+// awaitHealthy waits until kctl reports the cluster as healthy, and checks that it is.
 func (w *statusChecker) awaitHealthy(brokers int) {
 	w.t.Helper()
 	w.c.MustKctl("cluster", "health", "--wait", "--brokers", strconv.Itoa(brokers), "--timeout", "60s")
 	w.requireConsistent("a healthy cluster", func(s status) bool { return s.State == "alive" })
 }
 
-// checkLoss lets something happen to a broker that ends its service, waits until status and health say so, and checks the rest
-// of what they say.
+// checkLoss calls strike to take a broker out of service, waits until status and health report
+// that, and checks the rest of their output.
 func (w *statusChecker) checkLoss(what string, id int, strike func()) {
 	w.t.Helper()
 	began := time.Now()
@@ -84,7 +85,7 @@ func (w *statusChecker) checkLoss(what string, id int, strike func()) {
 	})
 }
 
-// requireUnhealthy demands that health fails and says why.
+// requireUnhealthy checks that the health check fails and reports why.
 func (w *statusChecker) requireUnhealthy(why ...string) {
 	w.t.Helper()
 	out, printedText, code := w.c.Kctl("cluster", "health")
@@ -94,8 +95,9 @@ func (w *statusChecker) requireUnhealthy(why ...string) {
 	requireText(w.t, out+printedText, why...)
 }
 
-// requireConsistent demands a state of each broker, and compares the leaders of the metadata log and of the partitions with what the
-// brokers that are alive say themselves, all of them. They learn of a change one after the other.
+// requireConsistent requires a state of each broker, and compares the leaders of the metadata log
+// and of the partitions with what every live broker reports itself. The brokers learn of a change
+// at different times.
 func (w *statusChecker) requireConsistent(what string, right func(status) bool) {
 	w.t.Helper()
 	var why string
@@ -110,7 +112,7 @@ func (w *statusChecker) requireConsistent(what string, right func(status) bool) 
 	}
 }
 
-// differs says what is wrong about a status.
+// differs describes what is wrong with a status.
 func (w *statusChecker) differs(printedText []status, right func(status) bool) string {
 	w.t.Helper()
 	if len(printedText) != len(w.c.Brokers) {
@@ -142,7 +144,7 @@ func (w *statusChecker) differs(printedText []status, right func(status) bool) s
 	return ""
 }
 
-// leaders is how many partitions each broker leads, by the word of one of them.
+// leaders returns how many partitions each broker leads, according to one of them.
 func (w *statusChecker) leaders(of int) map[int]int {
 	w.t.Helper()
 	conn := dial(w.t, w.c.Broker(of).Addr)
@@ -158,7 +160,8 @@ func (w *statusChecker) leaders(of int) map[int]int {
 	return led
 }
 
-// awaitNoQuorum waits until kctl says that most voters are gone: one is known to be dead, one does not answer.
+// awaitNoQuorum waits until kctl reports that most voters are gone: one is known to be dead, and
+// one does not respond.
 func (w *statusChecker) awaitNoQuorum(dead, mute int) {
 	w.t.Helper()
 	want := map[int]string{dead: "dead", mute: "no answer"}

@@ -15,7 +15,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// The manual's commands, on a directory that has only a .log file, with damage in its middle.
+// The test runs the manual's commands on a directory that has only a .log file, with corruption in
+// its middle.
 func TestRecordsAreRecoveredFromAStrayLog(t *testing.T) {
 	s := startForBrokerLoss(t, 1)
 	var log []byte

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// awaitStrays waits until a broker has set aside the logs of just these partitions.
+// awaitStrays waits until a broker has stray logs of exactly these partitions.
 func awaitStrays(t *testing.T, b *proc.Broker, want ...string) {
 	t.Helper()
 	testkit.Eventually(t, "the strays are "+strings.Join(want, ", "), func() bool {

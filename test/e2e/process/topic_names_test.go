@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// hostileNames would be paths, or are no names at all.
+// hostileNames returns topic names that would be paths, or are otherwise invalid.
 func hostileNames() []string {
 	return []string{
 		"..", ".", "../escape", "../../escape", "/tmp/karst-escape", "a/b", "a/../../escape", "./escape", `..\escape`, "escape\x00", "\x00",
@@ -23,7 +23,8 @@ func hostileNames() []string {
 	}
 }
 
-// Every request that may bring a topic into being, and those that name one, in every version they have had.
+// The test sends every request that can create a topic, and those that refer to one, in all of
+// their versions.
 func TestTopicNamesCannotEscapeTheDataDirectory(t *testing.T) {
 	t.Parallel()
 	outside := t.TempDir()
@@ -47,7 +48,7 @@ func TestTopicNamesCannotEscapeTheDataDirectory(t *testing.T) {
 	}
 	requireSame(t, "while it ran", before, tree(t, outside))
 
-	// Nor do names that Kafka keeps for itself become logs.
+	// Names that Kafka reserves do not become logs either.
 	for _, name := range []string{"__cluster_metadata"} {
 		if code := createByName(dial(t, addr), name, 5); code == 0 {
 			t.Errorf("%s can be created", name)
@@ -72,7 +73,7 @@ func TestTopicNamesCannotEscapeTheDataDirectory(t *testing.T) {
 	for _, name := range []string{"...", "a..b", "..a"} {
 		requireNumbers(t, read(t, addr, name), 1)
 	}
-	// Metrics of the two would be one.
+	// The two topics would have the same metric names.
 	if code := createByName(dial(t, addr), "a__b", 5); code != kerr.InvalidTopicException.Code {
 		t.Errorf("a__b beside a..b: %v, want INVALID_TOPIC_EXCEPTION", kerr.ErrorForCode(code))
 	}
@@ -105,7 +106,8 @@ func autoCreateByName(w *rawConn, name string, version int16) int16 {
 	return w.roundTrip(req).(*kmsg.MetadataResponse).Topics[0].ErrorCode
 }
 
-// otherRequests name a topic and must neither make nor remove anything.
+// otherRequests sends the requests that refer to a topic and must neither create nor remove
+// anything.
 func otherRequests(t *testing.T, addr, name string) {
 	t.Helper()
 	w := dial(t, addr)
@@ -162,7 +164,7 @@ func tree(t *testing.T, dir string) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Checkpoints come when it is their time.
+	// Checkpoint files can appear at any time.
 	return slices.DeleteFunc(names, func(n string) bool {
 		return strings.Contains(filepath.Base(n), "checkpoint") || strings.HasSuffix(n, ".tmp")
 	})

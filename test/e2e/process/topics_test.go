@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// TestTopicExistsWhenCreateTopicsResponds: whoever creates a topic through a broker can write to it by that broker's word
-// at once. An answer that came before the broker itself knew of the topic would show as an unknown one.
+// A client that creates a topic through a broker can use it through that broker immediately. If the
+// broker responded before it knew the topic itself, the client would get an unknown topic error.
 func TestTopicExistsWhenCreateTopicsResponds(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3)
@@ -40,7 +40,7 @@ func TestTopicExistsWhenCreateTopicsResponds(t *testing.T) {
 			if advertised.ErrorCode != 0 || len(advertised.Partitions) != 3 {
 				t.Fatalf("%s: %v, %d partitions", topic, kerr.ErrorForCode(advertised.ErrorCode), len(advertised.Partitions))
 			}
-			// Who leads a partition may hear of it a moment later; clients ask again.
+			// A partition's leader may learn of the topic a moment later, and clients retry.
 			cl := client(t, b.Addr, kgo.UnknownTopicRetries(-1))
 			for p := range int32(3) {
 				if err := cl.ProduceSync(within(t), &kgo.Record{Topic: topic, Partition: p, Value: value(uint64(n), 10)}).FirstErr(); err != nil {

@@ -21,20 +21,22 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// killStage is a point of the protocol at which something is killed.
+// killStage is a step of the transaction protocol at which brokers are killed.
 type killStage struct {
 	name string
 	done int      // how many of the steps before EndTxn
 	old  bool     // a step that only the old protocol has
 	hold []string // EndTxn is under way, and held there
-	// reached is the hold that was come to, times how often, when the stage is reached.
+	// The stage is reached when the hold point named by reached has been hit the given number of
+	// times.
 	reached string
 	times   int
-	// responded: EndTxn has been.
+	// responded indicates that EndTxn has returned.
 	responded bool
 }
 
-// killStages are all steps, in the order of the protocol. The steps before EndTxn are those of txnDriver.step.
+// killStages returns all stages, in the order of the protocol. The steps before EndTxn are those of
+// txnDriver.step.
 func killStages() []killStage {
 	end := func(name string, reached string, times int, responded bool, hold ...string) killStage {
 		return killStage{name: name, done: 6, hold: append(hold, reached), reached: reached, times: times, responded: responded}
@@ -49,7 +51,8 @@ func killStages() []killStage {
 		end("EndTxn_before_prepare", "before-prepare", 1, false),
 		end("EndTxn_after_prepare", "after-prepare", 1, false, "before-markers"),
 		end("before_markers", "before-markers", 1, true),
-		// Come to a second time, the others have been answered.
+		// When the hold point is hit a second time, the other requests have received their
+		// responses.
 		end("before_the_marker_to_the_first_partition", "before-marker.t-0", 2, true),
 		end("before_the_marker_to_the_second_partition", "before-marker.t-1", 2, true),
 		end("before_the_marker_to_the_offsets", "before-marker.__consumer_offsets-0", 2, true),
@@ -58,10 +61,11 @@ func killStages() []killStage {
 	}
 }
 
-// TestKilledAtEachStepOfATransaction kills the coordinator, the leader of a partition, and all brokers, at each step of the
-// protocols of transactions, the old one and version 2. Transactions that were decided are there as a whole, with their
-// offsets; others as well if their producer goes on, and not at all if a new one takes its place. Whoever it is can begin
-// the next one, and nothing holds readers back.
+// TestKilledAtEachStepOfATransaction kills the coordinator, a partition leader, or all brokers, at
+// each step of both the old transaction protocol and version 2. A transaction that was decided must
+// be complete, with its offsets. So must an undecided one if its producer continues, and it must be
+// absent if a new producer replaces the old one. Either producer can then begin the next
+// transaction, and nothing blocks consumers.
 func TestKilledAtEachStepOfATransaction(t *testing.T) {
 	testkit.Slow(t)
 	holds := t.TempDir()
@@ -126,7 +130,7 @@ func killAtEachStep(t *testing.T, c *proc.Cluster, holds, victim string) {
 	}
 }
 
-// release lets everything go on that is held.
+// release unblocks everything that is waiting at a hold point.
 func release(t *testing.T, holds string) {
 	t.Helper()
 	files, err := os.ReadDir(holds)
@@ -152,14 +156,14 @@ type txnDriver struct {
 
 	pid   int64
 	epoch int16
-	ended chan int16 // EndTxn's answer; noResponse when there is none
+	ended chan int16 // EndTxn's error code; noResponse if there is no response
 	want  string     // "committed", "aborted" or "either"
 	err   error      // of what must succeed
 }
 
 const noResponse = int16(-2)
 
-// step does one of the steps before EndTxn. Doing it twice changes nothing, but for the first.
+// step performs one of the steps before EndTxn. All but the first are idempotent.
 func (d *txnDriver) step(i int) {
 	switch {
 	case i == 0:
@@ -217,7 +221,8 @@ func (d *txnDriver) reach() {
 	}
 }
 
-// resolve ends the transaction after the kill, in one way or another, and makes the next one. killed: the coordinator was.
+// resolve ends the transaction after the kill, in one way or another, and runs the next one. killed
+// indicates that the coordinator was killed.
 func (d *txnDriver) resolve(killed bool) {
 	var reply int16 = noResponse
 	if d.ended != nil && !d.stage.responded {
@@ -226,7 +231,7 @@ func (d *txnDriver) resolve(killed bool) {
 	decided := d.stage.responded || d.stage.reached == "after-prepare" || reply == 0
 	switch {
 	case !d.abandoned && d.ended == nil:
-		for i := max(d.stage.done-1, 1); i < 6; i++ { // the last step is done again, as after a lost answer
+		for i := max(d.stage.done-1, 1); i < 6; i++ { // the last step is repeated, as after a lost response
 			d.step(i)
 		}
 		d.must("EndTxn", d.end(false))
@@ -254,7 +259,7 @@ func (d *txnDriver) resolve(killed bool) {
 	d.must("EndTxn of the next", d.end(false))
 }
 
-// verify holds what is there against what must be.
+// verify compares the consumed records with the expected outcome.
 func (d *txnDriver) verify(t *testing.T, seen [2][]string) {
 	offset := int64(-2)
 	if d.err == nil {
@@ -306,7 +311,7 @@ func (d *txnDriver) addPartitions() int16 {
 	})
 }
 
-// produce writes one record. The same value again is the same batch again.
+// produce writes one record. Producing the same value again resends the same batch.
 func (d *txnDriver) produce(partition int, value string) int16 {
 	seq := int32(0)
 	if strings.HasSuffix(value, "/next") && d.version == 1 && !d.abandoned {
@@ -334,7 +339,7 @@ func (d *txnDriver) commitOffsets() int16 {
 	})
 }
 
-// end asks for the commit. once: an answer that is lost is not asked for again.
+// end requests the commit. If once is set, it does not retry after a lost response.
 func (d *txnDriver) end(once bool) int16 {
 	req := kmsg.NewPtrEndTxnRequest()
 	req.Version, req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Commit = 4, d.id, d.pid, d.epoch, true
@@ -366,7 +371,7 @@ func (d *txnDriver) state() string {
 	return state
 }
 
-// committedOffset is the group's offset once no transaction holds it back.
+// committedOffset returns the group's offset once no transaction is pending for it.
 func (d *txnDriver) committedOffset() int64 {
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Version, req.Group, req.RequireStable = 7, d.id, true
@@ -400,10 +405,10 @@ func (d *txnDriver) coordinator(kind int8) func() (string, error) {
 	}
 }
 
-// retriableCodes are the codes after which clients try again.
+// retriableCodes are the error codes after which clients retry.
 var retriableCodes = []int16{3, 5, 6, 7, 14, 15, 16, 19, 20, 51, 88, noResponse}
 
-// send asks again until there is an answer that is final.
+// send retries a request until it gets a final response.
 func (d *txnDriver) send(at func() (string, error), req kmsg.Request, code func(kmsg.Response) int16) int16 {
 	reply := noResponse
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
@@ -426,7 +431,7 @@ func (d *txnDriver) sendOnce(at func() (string, error), req kmsg.Request, code f
 	return code(resp)
 }
 
-// requestAt asks a broker that may be killed meanwhile.
+// requestAt sends a request to a broker that may be killed meanwhile.
 func requestAt(t *testing.T, addr string, req kmsg.Request) (kmsg.Response, error) {
 	conn, err := net.DialTimeout("tcp", addr, time.Second)
 	if err != nil {
@@ -441,7 +446,7 @@ func requestAt(t *testing.T, addr string, req kmsg.Request) (kmsg.Response, erro
 	return w.readResponse(req)
 }
 
-// requestAny asks the first broker that answers.
+// requestAny returns the response of the first broker that responds.
 func requestAny(t *testing.T, c *proc.Cluster, req kmsg.Request) (resp kmsg.Response, err error) {
 	err = errors.New("no broker runs")
 	for _, b := range c.Brokers {
@@ -452,7 +457,7 @@ func requestAny(t *testing.T, c *proc.Cluster, req kmsg.Request) (resp kmsg.Resp
 	return nil, err
 }
 
-// leaderAddr is where the leader of a partition of t is.
+// leaderAddr returns the address of the leader of a partition of the topic t.
 func leaderAddr(t *testing.T, c *proc.Cluster, partition int32) (string, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Version = 9

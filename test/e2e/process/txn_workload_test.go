@@ -28,8 +28,8 @@ const (
 
 var quickCleaner = []string{"log.cleaner.backoff.ms=50"}
 
-// txnWorkload writes transactions to a journal, each of which also sets and deletes keys of a compacted
-// table. None may fail.
+// txnWorkload writes transactions to an append-only topic. Each of them also sets and deletes keys
+// in a compacted topic, the table. None may fail.
 type txnWorkload struct {
 	*workload.Transactor
 	t *testing.T
@@ -54,7 +54,7 @@ func newTxnWorkload(t *testing.T, seeds []string) *txnWorkload {
 }
 
 // dialRetriably reports a refused connection as an error that franz-go retries. Otherwise the
-// client gives up a search for its coordinator when it draws the same stopped broker twice.
+// client abandons its coordinator lookup when it picks the same stopped broker twice.
 func dialRetriably(ctx context.Context, network, addr string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 	if errors.Is(err, syscall.ECONNREFUSED) {
@@ -90,7 +90,7 @@ func (l *txnWorkload) transact(more ...*kgo.Record) (committed bool) {
 	return committed
 }
 
-// awaitRemoval commits a tombstone, and goes on writing until compaction has removed it.
+// awaitRemoval commits a tombstone, and keeps writing until compaction has removed it.
 func (l *txnWorkload) awaitRemoval() {
 	l.t.Helper()
 	key := fmt.Sprint("gone-", l.Acknowledged())

@@ -8,11 +8,11 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// As a pod whose name still leads to its old address.
+// This simulates a pod whose name still resolves to its old address.
 func TestBrokerReportsThatTheLeaderCannotReachIt(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := healthyThree(t)
-	old, err := net.Listen("tcp", "127.0.0.1:0") // nothing answers there
+	old, err := net.Listen("tcp", "127.0.0.1:0") // nothing responds there
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -37,7 +37,8 @@ type upgrade struct {
 	aged  *agedCluster
 	plain *workload.Load
 	txns  *txnWorkload
-	// trimmed writes to a topic whose log starts keep rising, which must move those of no other.
+	// trimmed writes to a topic whose log start offsets keep rising, which must not move those of
+	// any other topic.
 	trimmed *workload.Load
 }
 
@@ -88,8 +89,8 @@ func (u *upgrade) restart(id int, binary string) {
 	u.progress()
 }
 
-// removeTombstones lets compaction drop tombstones and markers once, while all brokers are there.
-// Only then: a released broker that is away meanwhile would miss them.
+// removeTombstones lets compaction drop tombstones and markers once, while all brokers are up. A
+// broker of the release that was down at that time would miss them.
 func (u *upgrade) removeTombstones() {
 	u.t.Helper()
 	u.c.MustKctl("config", "set", "topic", tableTopic, "delete.retention.ms=1")
@@ -128,7 +129,8 @@ func TestRollingUpgradeAndBack(t *testing.T) {
 	u.end()
 }
 
-// Each start opens what the one before has written, after a clean shutdown and after a kill, and adds to it.
+// Each run opens what the previous one has written, after a clean shutdown and after a kill, and
+// adds to it.
 func TestDataMovesBetweenThePreviousReleaseAndThisBuild(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := proc.PreviousRelease(t)

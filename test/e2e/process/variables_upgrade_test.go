@@ -22,7 +22,8 @@ const (
 	retentionVariable = "LOG_RETENTION_HOURS=1000"
 )
 
-// staticValues are what a broker makes of the two variables and of log.retention.ms in its file.
+// staticValues are the values that a broker derives from the two variables and from
+// log.retention.ms in its file.
 type staticValues struct{ password, retention string }
 
 var (

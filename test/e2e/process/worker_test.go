@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// workerCluster is a cluster with the topic jobs, and workers that share a directory and a log.
+// workerCluster is a cluster with the topic "jobs", and workers that share a directory and a log.
 type workerCluster struct {
 	*proc.Cluster
 	t   testing.TB
@@ -76,8 +76,8 @@ func (w *workerCluster) awaitLog(text string, times int) {
 	})
 }
 
-// endlessJob starts a worker whose program has a child, and exits with 0 at a signal. It pauses first,
-// so that the worker has told its guard of it.
+// endlessJob starts a worker whose program has a child, and exits with 0 at a signal. The program
+// sleeps first, so that the worker has registered it with its guard process.
 func (w *workerCluster) endlessJob() (worker *exec.Cmd, awaitEnd func()) {
 	w.check(os.RemoveAll(filepath.Join(w.dir, "child")))
 	worker = w.worker("sh", "-c", `for s in INT TERM; do trap "echo got $s >&2; exit 0" $s; done

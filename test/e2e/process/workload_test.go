@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// newLoad returns a load whose clients are as patient as those of client, and whose values have that
-// much padding.
+// newLoad returns a load whose clients have the same retry settings as those of client, and whose
+// values have that much padding.
 func newLoad(t *testing.T, seeds []string, padding int, opts ...kgo.Opt) *workload.Load {
 	l := workload.New(t, seeds, append([]kgo.Opt{
 		kgo.RetryTimeout(time.Minute), kgo.RequestRetries(500), kgo.MetadataMinAge(20 * time.Millisecond),

@@ -19,7 +19,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
 
-// testCluster is three brokers with one replicated partition, and what was acknowledged in it.
+// testCluster is three brokers with one replicated partition, and the records that were
+// acknowledged in it.
 type testCluster struct {
 	*testing.T
 	*proc.Cluster

@@ -64,7 +64,8 @@ func (s *testCluster) worker(topic string) *kgo.Client {
 	return s.client(kgo.ShareGroup("workers"), kgo.ConsumeTopics(topic))
 }
 
-// The only request has given up before the cause goes, so the broker must notice that by itself.
+// The only request times out before the cause is removed, so the broker must notice the recovery
+// without a request.
 func shareStateDoesNotLoad(s *testCluster) {
 	s.start(1, "share.coordinator.write.timeout.ms=500")
 	s.createTopic("t")
@@ -108,7 +109,7 @@ func markerIsNotWritten(s *testCluster) {
 	ctx, cancel := context.WithCancel(s.Context())
 	go func() {
 		defer close(ended)
-		_ = producer.EndTransaction(ctx, kgo.TryCommit) // the decision stands, also if the answer is late
+		_ = producer.EndTransaction(ctx, kgo.TryCommit) // the decision is final, even if the response is late
 	}()
 	defer func() { cancel(); <-ended }()
 	s.awaitFailure(errDisk.Error(), stopped)

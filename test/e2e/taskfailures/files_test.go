@@ -27,7 +27,8 @@ func auditLogCannotBeWritten(s *testCluster) {
 	}
 }
 
-// failsWhileBroken replaces a file that the brokers reload by nonsense, and puts it back.
+// failsWhileBroken overwrites a file that the brokers reload with invalid content, and then
+// restores it.
 func (s *testCluster) failsWhileBroken(path, content, cause string) {
 	s.Helper()
 	certstest.Swap(s.T, path, "-nonsense-")

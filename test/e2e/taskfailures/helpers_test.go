@@ -1,9 +1,9 @@
-// Package taskfailures makes each kind of background work fail, and checks that the metric, the
-// finding and the status of `kctl doctor` say so, and that they stop saying so when the cause is
-// gone.
+// Package taskfailures makes each kind of background task fail. It checks that the metric, the
+// finding and the exit status of `kctl doctor` report the failure, and that they stop reporting it
+// when the cause is gone.
 //
-// The brokers run in this process, so that their disks can fail in single operations. kctl is the
-// real binary.
+// The brokers run in this process, so that individual disk operations can be made to fail. kctl is
+// the real binary.
 package taskfailures
 
 import (
@@ -28,7 +28,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
 
-// testCluster is a cluster at the addresses of a proc.Cluster, whose processes are never started.
+// testCluster is an in-process cluster at the addresses of a proc.Cluster, whose processes are
+// never started.
 type testCluster struct {
 	*testing.T
 	*proc.Cluster
@@ -61,7 +62,7 @@ func (s *testCluster) boot() { s.nodes.StartBrokers(s.nodes.Brokers...) }
 func (s *testCluster) stop() {
 	s.repairDisk()
 	for _, b := range s.nodes.Brokers {
-		if err := b.TryStop(); !errors.Is(err, errDisk) { // a log that could not be opened spoils the stop
+		if err := b.TryStop(); !errors.Is(err, errDisk) { // a log that could not be opened makes the shutdown fail
 			s.must(err)
 		}
 	}
@@ -149,7 +150,7 @@ func (s *testCluster) poll(cl *kgo.Client, value string) *kgo.Record {
 	return nil
 }
 
-// metric is the sum over all brokers, for the part under test.
+// metric returns the sum over all brokers, for the kind of task under test.
 func (s *testCluster) metric(name string) (sum float64) {
 	for _, b := range s.Brokers {
 		sum += b.Metric(fmt.Sprintf("%s{part=%q}", name, s.part))
@@ -164,8 +165,8 @@ func (s *testCluster) findings() (found []proc.Finding, status int, ok bool) {
 	}), status, ok
 }
 
-// awaitFailure waits until the part is reported with a cause. If that stops clients, the cluster must be
-// unhealthy.
+// awaitFailure waits until the task is reported as failing with a cause. If the failure stops
+// clients, the cluster must be unhealthy.
 func (s *testCluster) awaitFailure(cause string, clients clientImpact) {
 	s.Helper()
 	testkit.AwaitCostly(s.T, func() error {
@@ -190,7 +191,7 @@ func (s *testCluster) awaitFailure(cause string, clients clientImpact) {
 	}
 }
 
-// clientImpact says whether a failure stops clients.
+// clientImpact indicates whether a failure stops clients.
 type clientImpact bool
 
 const stopped, working clientImpact = true, false

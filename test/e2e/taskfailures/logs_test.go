@@ -26,7 +26,7 @@ func (s *testCluster) segments(topic string, n int) {
 	}
 }
 
-// failsUntilDiskIsRepaired is the end of a case whose only cause is the disk.
+// failsUntilDiskIsRepaired finishes a test case whose only cause is the disk.
 func (s *testCluster) failsUntilDiskIsRepaired(clients clientImpact) {
 	s.Helper()
 	s.awaitFailure(errDisk.Error(), clients)
@@ -106,7 +106,7 @@ func segmentCannotBeOpened(s *testCluster) {
 	s.start(1, "log.retention.check.interval.ms=3600000")
 	s.restartWithout(1)
 	consumer := s.client(kgo.ConsumeTopics("t"))
-	consumer.PollFetches(s.timeoutContext()) // the first segment; it goes on fetching by itself
+	consumer.PollFetches(s.timeoutContext()) // the first segment; the client keeps fetching in the background
 	s.awaitFailure(errDisk.Error(), stopped)
 	s.repairDisk()
 	s.poll(consumer, "last")

@@ -27,7 +27,7 @@ func (s *testCluster) startWithStore(extra ...string) *s3test.Server {
 
 var denied = objstoretest.Fault{Err: objstore.ErrDenied}
 
-// reportedOnlyBy checks that doctor leaves the failure to the finding that says more about it.
+// reportedOnlyBy checks that the doctor reports the failure only through the more specific finding.
 func (s *testCluster) reportedOnlyBy(id string) {
 	s.Helper()
 	out, _, _ := s.Kctl("doctor", "--only", "background-failing,"+id)
@@ -102,7 +102,7 @@ func requestedBackupFails(s *testCluster) {
 func bucketIsLocked(s *testCluster) {
 	store := s.startWithStore()
 	store.SetFault(denied, objstore.Put)
-	s.stop() // a new controller gives a sign at once
+	s.stop() // a new controller writes its heartbeat immediately
 	s.boot()
 	s.awaitFailure("cannot write its heartbeat", working)
 	store.SetFaults(nil)
@@ -131,13 +131,13 @@ func sourceIsDown(s *testCluster) {
 	source.boot()
 	s.awaitRecovery()
 
-	source.stop() // a mirror that is given up no longer fails
+	source.stop() // an abandoned mirror no longer fails
 	s.awaitFailure("cannot replicate from its source", working)
 	s.MustKctl("mirror", "failover", "old", "--yes")
 	s.awaitRecovery()
 }
 
-// The source answers every request, but for the fetch of one segment.
+// The source serves every request except the fetch of one segment.
 func sourceCannotRead(s *testCluster) {
 	source := &testCluster{T: s.T}
 	source.start(1, "log.retention.check.interval.ms=3600000")

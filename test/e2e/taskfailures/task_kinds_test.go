@@ -44,7 +44,7 @@ var cases = map[taskhealth.Kind][]func(*testCluster){
 	taskhealth.Notifications: {receiverIsDown},
 }
 
-// testedElsewhere has the parts that cannot be made to fail here.
+// testedElsewhere lists the kinds of task that cannot be made to fail here.
 var testedElsewhere = map[taskhealth.Kind]string{
 	taskhealth.LostRecords: "package advice loses the records, and follows the fix",
 	taskhealth.Memory:      "TestMemoryOverTheLimitIsReported needs a process of its own",
@@ -61,7 +61,7 @@ func TestEveryTaskKindHasATestCase(t *testing.T) {
 	}
 }
 
-// The cases mostly wait for a grace period, so they all run at once, whatever -parallel says.
+// The cases mostly wait for a grace period, so they all run concurrently, regardless of -parallel.
 func TestFailureIsReportedUntilItsCauseIsGone(t *testing.T) {
 	testkit.SlowParallel(t)
 	var all sync.WaitGroup

@@ -23,7 +23,7 @@ import (
 
 var waitForIdle = flag.Bool("idle", false, "run the test that waits for minutes, until producers are idle")
 
-// jobID is long, so that 2,000 ids fill their share of 128 MiB.
+// jobID returns a long transactional id, so that 2,000 ids fill their share of 128 MiB.
 func jobID(i int) string { return fmt.Sprint("job-", i, "-", strings.Repeat("x", 3900)) }
 
 func (s *testCluster) initIDs(from, to int) {
@@ -94,8 +94,9 @@ func TestNewReplicaGetsNoProducersThatItsLeaderEvicted(t *testing.T) {
 	awaitProducers(3)
 }
 
-// A neighbour takes a new id for each transaction, and writes to the partitions of an application
-// that copies numbers exactly once. The coordinator is killed while ids and producers are dropped.
+// A noisy neighbour uses a new transactional id for each transaction, and writes to the partitions
+// of an application that copies numbers exactly once. The coordinator is killed while ids and
+// producers are being evicted.
 func TestExactlyOnceDuringEviction(t *testing.T) {
 	if !*waitForIdle {
 		t.Skip("slow: `make crowd` runs it")
@@ -173,7 +174,8 @@ func (s *testCluster) churnTransactionalIDs(ctx context.Context, partitions int3
 	}
 }
 
-// copyNumbers has an id with the neighbour's prefix.
+// copyNumbers is the exactly-once application. Its transactional id has the same prefix as the
+// neighbour's.
 func (s *testCluster) copyNumbers(ctx context.Context) {
 	app, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(s.Bootstrap()...), kgo.TransactionalID("job-live"),
 		kgo.ConsumerGroup("app"), kgo.ConsumeTopics("in"))

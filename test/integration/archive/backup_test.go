@@ -26,7 +26,7 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// backup reads a point straight from the store, without a restore.
+// backup reads a backup directly from the object store, without restoring it.
 type backup struct {
 	*testCluster
 	*archive.Backup
@@ -157,7 +157,7 @@ func (s *testCluster) keepRunning(work ...func(context.Context)) (stop func()) {
 }
 
 // Record n sets one of 20 keys to n, or deletes it. Every third key is written only in the first
-// rounds, and half of those are deleted then, so that only old pieces ever had them.
+// rounds, and half of those are then deleted, so that only old data objects ever contained them.
 func compactedRecord(n int64) *kgo.Record {
 	key := n % 20
 	if n >= 60 && key%3 == 0 {
@@ -191,9 +191,9 @@ func (b backup) checkTable() (records int, end int64) {
 	return len(all), end
 }
 
-// The sweep runs all the while, and the store must end up with nothing but the last backup.
+// In every backup of a compacted topic, deleted keys stay deleted and live keys exist.
 //
-// In every backup of a compacted topic, deleted keys stay deleted and live ones exist.
+// Garbage collection runs throughout, and in the end the store must contain only the last backup.
 func TestBackupsOfACompactedTopicAreConsistentAndGCLeavesNoGarbage(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1, testcluster.Set("karst.store.sweep.interval.ms=200"),
@@ -205,7 +205,7 @@ func TestBackupsOfACompactedTopicAreConsistentAndGCLeavesNoGarbage(t *testing.T)
 	var n int64
 	var names []string
 	s.Eventually(func() error {
-		// Each cut falls among the writes.
+		// Each backup is taken while writes are in progress.
 		for ctx, end := s.Ctx(), n+30; n < end; n++ {
 			s.Client.Produce(ctx, compactedRecord(n), nil)
 		}
@@ -219,7 +219,7 @@ func TestBackupsOfACompactedTopicAreConsistentAndGCLeavesNoGarbage(t *testing.T)
 	_, err := s.Admin.DeleteTopic(s.Ctx(), "dropped")
 	s.Must(err)
 	last := s.createCompleteBackup().Name
-	for _, name := range names { // each deletion moves the horizon
+	for _, name := range names { // each deletion advances the horizon
 		s.verifyBackup(name)
 		s.openBackup(name).checkTable()
 		_, err := callController(s, kctlmsg.DeleteBackup, kctlmsg.DeleteBackupRequest{Backup: name})
@@ -228,7 +228,7 @@ func TestBackupsOfACompactedTopicAreConsistentAndGCLeavesNoGarbage(t *testing.T)
 	s.Eventually(func() error {
 		last = s.createCompleteBackup().Name
 		for _, p := range s.listBackups() {
-			if p.Name != last { // the sweep may be faster with an interim point
+			if p.Name != last { // GC may delete an interim backup first
 				_, _ = callController(s, kctlmsg.DeleteBackup, kctlmsg.DeleteBackupRequest{Backup: p.Name})
 			}
 		}
@@ -241,7 +241,7 @@ func TestBackupsOfACompactedTopicAreConsistentAndGCLeavesNoGarbage(t *testing.T)
 	s.openBackup(last).checkTable()
 }
 
-// objects returns the sorted keys that the point lists.
+// objects returns the sorted keys that the backup lists.
 func (b backup) objects() (keys []string) {
 	for id, p := range b.Pointers() {
 		c, err := storereader.Partition{Store: b.store, ID: id}.Catalog(b.Ctx(), p.Catalog)

@@ -25,9 +25,9 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// transferApp makes transfers with one of the two transaction protocols, and copies all transfers to a
-// topic of its name, in a group of its name. A transfer is one value in each partition of
-// "transfers".
+// transferApp makes transfers with one of the two transaction protocols. It also copies all
+// transfers to a topic, in a consumer group; both have the application's name. A transfer is one
+// value in each partition of "transfers".
 type transferApp struct {
 	*testCluster
 	name      string
@@ -46,7 +46,8 @@ func (w *transferApp) options(role string) []kgo.Opt {
 	}
 }
 
-// closeWith closes a client when ctx ends, which ends its calls, or when the result is called.
+// closeWith closes a client, which ends its pending calls, when ctx ends or when the returned
+// function is called.
 func closeWith(ctx context.Context, closeClient func()) func() {
 	once := sync.OnceFunc(closeClient)
 	stop := context.AfterFunc(ctx, once)
@@ -56,7 +57,7 @@ func closeWith(ctx context.Context, closeClient func()) func() {
 	}
 }
 
-// transfer goes on until something fails. It aborts every fourth transfer.
+// transfer makes transfers until something fails. It aborts every fourth one.
 func (w *transferApp) transfer(ctx context.Context) {
 	c, err := kgo.NewClient(w.options("-transfers")...)
 	if err != nil {
@@ -68,7 +69,7 @@ func (w *transferApp) transfer(ctx context.Context) {
 		if !commit {
 			value = "aborted"
 		}
-		for p := range int32(transferPartitions) { // one after the other, so that cuts fall in between
+		for p := range int32(transferPartitions) { // sequentially, so that backups fall in between
 			if c.ProduceSync(ctx, &kgo.Record{Topic: "transfers", Partition: p, Value: []byte(value)}).FirstErr() != nil {
 				return
 			}
@@ -90,7 +91,7 @@ func (w *transferApp) copy(ctx context.Context) {
 		panic(err)
 	}
 	defer closeWith(ctx, s.Close)()
-	// This ends the predecessor's transaction, whose offsets would keep the group waiting.
+	// This ends the previous instance's transaction, whose pending offsets would block the group.
 	if _, _, err := s.Client().ProducerID(ctx); err != nil {
 		return
 	}
@@ -131,7 +132,7 @@ func (b backup) offsets(group string) map[int32]int64 {
 	return offsets
 }
 
-// checkTransfers returns the transfers in the point, each of which must be whole.
+// checkTransfers returns the transfers in the backup, each of which must be complete.
 func (b backup) checkTransfers() map[string]int {
 	b.T.Helper()
 	parts := map[string]int{}
@@ -149,7 +150,7 @@ func (b backup) checkTransfers() map[string]int {
 	return parts
 }
 
-// checkCopiedTransfers checks that the group would go on exactly where its copies end.
+// checkCopiedTransfers checks that the group would resume exactly where its output ends.
 func (b backup) checkCopiedTransfers(group string) {
 	b.T.Helper()
 	var got, want []string
@@ -175,7 +176,8 @@ func (b backup) checkCopiedTransfers(group string) {
 	}
 }
 
-// A complete backup has each transaction whole or not at all, and groups go on exactly once.
+// A complete backup contains each transaction entirely or not at all, and consumer groups resume
+// with exactly-once semantics.
 func TestBackupsHaveWholeTransactionsEvenIfTheControllerStops(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 3, testcluster.Set("karst.backup=true"),
@@ -193,7 +195,7 @@ func TestBackupsHaveWholeTransactionsEvenIfTheControllerStops(t *testing.T) {
 	}
 	stop := s.keepRunning(transferApps[0].transfer, transferApps[0].copy, transferApps[1].transfer, transferApps[1].copy)
 
-	acknowledged := map[string][]string{} // before each backup was asked for
+	acknowledged := map[string][]string{} // before each backup was requested
 	backUp := func(times int) {
 		for _, w := range transferApps {
 			before := w.copies.Load()
@@ -242,7 +244,8 @@ func TestBackupsHaveWholeTransactionsEvenIfTheControllerStops(t *testing.T) {
 	}
 }
 
-// stopControllerDuringBackup stops it while the leaders upload to its cut.
+// stopControllerDuringBackup stops the controller while the leaders are uploading the records of a
+// backup.
 func (s *testCluster) stopControllerDuringBackup() {
 	controller := s.controller()
 	uploading, stopped := make(chan struct{}), make(chan struct{})

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// awaitGC returns after a whole garbage collection. With so short an interval, each one begins by
-// writing a point.
+// awaitGC returns after a complete garbage collection. With such a short interval, each one begins
+// by writing a backup.
 func (s *testCluster) awaitGC() {
 	for range 3 {
 		before := s.list("points/")

@@ -31,14 +31,15 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// operator is what kctl uses.
+// operator returns the client that kctl uses.
 func (s *testCluster) operator() *archiveops.Client {
 	return &archiveops.Client{
 		Kafka: s.Client, Admin: s.Admin, Timeout: testcluster.Timeout, Now: time.Now, Warn: s.T.Logf,
 	}
 }
 
-// startWithAuth starts a broker that asks for logins. The site's client is the super user.
+// startWithAuth starts a broker that requires authentication. The cluster's client is the super
+// user.
 func startWithAuth(t *testing.T, where map[string]string, pairs ...string) *testCluster {
 	s := startClusterOn(t, where, 1, restorable(testcluster.Set(append(pairs,
 		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256",
@@ -71,7 +72,7 @@ func TestRestoredTokenAuthenticatesAndEveryChangeIsAudited(t *testing.T) {
 	c := s.NewClient(kgo.SASL(holder.AsSha256Mechanism()))
 	s.Must(c.ProduceSync(s.Ctx(), &kgo.Record{Topic: "t"}).FirstErr())
 
-	// The audit log has the decision on the permission, whether the request then succeeds or not.
+	// The audit log records the authorization decision, whether or not the request then succeeds.
 	for user, allowed := range map[string]bool{"root": true, "ann": false} {
 		b, ctx := s.clientOf(user).SeedBrokers()[0], s.Ctx()
 		_, _ = kctlmsg.CreateBackup.Call(ctx, b, kctlmsg.CreateBackupRequest{Ticket: "ticket"})
@@ -206,7 +207,7 @@ func TestExactRestoreOfATopicWhoseBackupBeganLater(t *testing.T) {
 	s.wantValues("u", "a", "b")
 }
 
-// Each batch is larger than the pool for uploads.
+// Each batch is larger than the memory pool for uploads.
 func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 	testkit.SlowParallel(t)
 	const recordBytes = 5 << 19
@@ -240,14 +241,15 @@ func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 	}
 }
 
-// As a busy Kafka Streams application does, it goes on and purges whenever a piece is uploaded.
+// Like a busy Kafka Streams application, this one keeps producing, and deletes records whenever a
+// data object is uploaded.
 func TestFrequentDeleteRecordsDoesNotPreventCompleteBackups(t *testing.T) {
 	t.Parallel()
 	s := startCluster(t, 1, restorable(testcluster.Set("karst.store.upload.interval.ms=3600000"))...)
 	s.CreateTopic("repartition", 1, "retention.ms=-1")
 	s.Produce("repartition", 0, "first")
 	var purging sync.WaitGroup
-	ctx, app := s.Ctx(), s.NewClient() // the site's client waits for the backup
+	ctx, app := s.Ctx(), s.NewClient() // the cluster's client waits for the backup
 	s.s3.SetFaults(func(q objstoretest.Request) (none objstoretest.Fault) {
 		if q.Op != objstore.Put || !strings.HasSuffix(q.Name, ".piece") {
 			return none

@@ -1,4 +1,5 @@
-// Package archive_test runs tiering, backups and restores on whole brokers in this process.
+// Package archive_test tests tiered storage, backups, restores and the recovery of deleted topics
+// on an in-process cluster.
 package archive_test
 
 import (
@@ -24,15 +25,16 @@ const (
 	keepsNone = "local.retention.ms=1"
 )
 
-// testCluster is a cluster with a store and a client. Its methods fail the test on any error.
+// testCluster is a cluster with an object store and a client. Its methods fail the test on any
+// error.
 type testCluster struct {
 	testcluster.Cluster
-	s3    *s3test.Server // sets faults and counts the brokers' requests; nil after startClusterOn
-	store objstore.Store // the test's own way into the store: it meets no fault
+	s3    *s3test.Server // injects faults and counts the brokers' requests; nil after startClusterOn
+	store objstore.Store // direct access for the test, without injected faults
 	where map[string]string
 }
 
-// startCluster starts n brokers on an S3 server of their own, and waits until they may upload.
+// startCluster starts n brokers with their own S3 server, and waits until they may upload.
 func startCluster(t *testing.T, n int, opts ...testcluster.Option) *testCluster {
 	t.Helper()
 	server := s3test.Start(t)
@@ -47,9 +49,10 @@ func directory(t *testing.T) map[string]string {
 	return map[string]string{"karst.store": "file://" + t.TempDir()}
 }
 
-// startClusterOn starts n brokers on the store that where names, such as another site's; nil is no
-// store. It does not wait for a claim. Pieces have 4 KiB, records wait 50 ms for an upload, and
-// points are made only on request. The caller's options come last, and win.
+// startClusterOn starts n brokers on the store that the settings in where describe, such as another
+// cluster's; nil means no store. It does not wait until the cluster owns the store. Data objects
+// have 4 KiB, records wait 50 ms for an upload, and backups are made only on request. The caller's
+// options override these settings.
 func startClusterOn(t *testing.T, where map[string]string, n int, opts ...testcluster.Option) *testCluster {
 	t.Helper()
 	all := []string{
@@ -67,17 +70,18 @@ func startClusterOn(t *testing.T, where map[string]string, n int, opts ...testcl
 	return s
 }
 
-// with returns the site for a subtest.
+// with returns the cluster for use in a subtest.
 func (s *testCluster) with(t *testing.T) *testCluster {
 	sub := *s
 	sub.T = t
 	return &sub
 }
 
-// valueAt is what fill writes at an offset: 200 bytes, so that about 20 records fill a piece.
+// valueAt is what fill writes at an offset: 200 bytes, so that about 20 records fill a data object.
 func valueAt(offset int64) string { return fmt.Sprintf("%0200d", offset) }
 
-// fill writes the offsets [from, end), at which the partition must stand, in batches of up to five.
+// fill writes the offsets [from, end) in batches of up to five. The partition's end offset must be
+// from.
 func (s *testCluster) fill(topic string, partition int32, from, end int64) {
 	s.T.Helper()
 	for ctx := s.Ctx(); from < end; {
@@ -99,7 +103,7 @@ func (s *testCluster) checkFilled(topic string, partition int32, from, end int64
 	}
 }
 
-// The timestamps with which ListOffsets asks for a place in the log.
+// These are the special timestamps with which ListOffsets requests a position in the log.
 const (
 	logEnd       = -1
 	logStart     = -2
@@ -107,7 +111,7 @@ const (
 	lastArchived = -5
 )
 
-// offset answers ListOffsets. It waits out a change of the leader.
+// offset returns the result of ListOffsets. It retries during a leader change.
 func (s *testCluster) offset(topic string, partition int32, timestamp int64) (offset int64) {
 	s.T.Helper()
 	p := kmsg.NewListOffsetsRequestTopicPartition()
@@ -164,7 +168,7 @@ func (s *testCluster) controller() *testcluster.Broker {
 	return s.Brokers[claims[0].Broker-1]
 }
 
-// awaitOwner waits until every broker knows that the store is this cluster's.
+// awaitOwner waits until every broker knows that this cluster owns the store.
 func (s *testCluster) awaitOwner() {
 	s.T.Helper()
 	s.Eventually(func() error {
@@ -177,7 +181,7 @@ func (s *testCluster) awaitOwner() {
 	})
 }
 
-// await returns the first status that a partition's leader gives and for which ok holds.
+// await returns the first status from a partition's leader for which ok returns true.
 func (s *testCluster) await(topic string, partition int32, what string, ok func(kctlmsg.ArchivedPartition) bool,
 ) (found kctlmsg.ArchivedPartition) {
 	s.T.Helper()

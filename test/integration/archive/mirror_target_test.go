@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// At each start a mirror compares its last record with the source's. Here only the store has it.
+// At startup, a mirror compares its last record with the source's. Here that record is only in the
+// object store.
 func TestMirrorIntoATieredTopicResumes(t *testing.T) {
 	testkit.SlowParallel(t)
 	source := startClusterOn(t, nil, 1)
@@ -38,7 +39,7 @@ func (s *testCluster) mirror(source *testCluster, pairs ...string) {
 	s.Eventually(func() error {
 		attempts++
 		plan, err := kctlmsg.CreateMirror.Call(s.Ctx(), s.Client, kctlmsg.CreateMirrorRequest{Name: "m", Settings: from})
-		if attempts > 1 && strings.Contains(plan.Reason, "already exists") { // an attempt has lost its answer
+		if attempts > 1 && strings.Contains(plan.Reason, "already exists") { // the response to an earlier attempt was lost
 			return nil
 		}
 		return errors.Join(err, plan.Err())
@@ -66,7 +67,7 @@ func TestFailbackKeepsTheArchivedHistory(t *testing.T) {
 			main := startClusterOn(t, directory(t), 3, restorable(testcluster.OnDisk(t.TempDir()))...)
 			standby := startClusterOn(t, nil, 1)
 			main.awaitOwner()
-			main.CreateTopic("t", 1, "karst.backup=false") // so that the fork comes to lie within a piece
+			main.CreateTopic("t", 1, "karst.backup=false") // so that the logs diverge inside a data object
 			main.fill("t", 0, 0, 52)
 			standby.mirror(main)
 			standby.awaitOffset("t", 0, logEnd, 52)

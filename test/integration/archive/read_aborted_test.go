@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// KAFKA-16780. The broker that writes the marker has never had the transaction's record: it began
-// at the archive's end.
+// KAFKA-16780. The broker that writes the abort marker has never had the transaction's record,
+// because its log began at the end of the archive.
 func TestAbortedRecordsStayHiddenWhenTheMarkerIsManyObjectsLater(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startReadCluster(t, 3)
@@ -30,13 +30,13 @@ func TestAbortedRecordsStayHiddenWhenTheMarkerIsManyObjectsLater(t *testing.T) {
 	s.awaitTiered("t", 0, 200)
 	s.reassignTo("t", 1)
 	s.fill("t", 0, 200, 300)
-	s.awaitTiered("t", 0, 300) // before its first upload, a broker lists the points to check its key
+	s.awaitTiered("t", 0, 300) // before its first upload, a broker lists the backups to check its key
 	var requests atomic.Int32
 	s.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) {
 		if r.Op == objstore.Get && strings.HasSuffix(r.Name, ".piece") {
 			requests.Add(1)
 		} else if r.Op == objstore.List && strings.HasPrefix(r.Name, archive.BackupsPrefix) {
-			f.Err = objstoretest.ErrUnavailable // or a new controller would go on to read a sample of the pieces
+			f.Err = objstoretest.ErrUnavailable // or a new controller would then read a sample of the data objects
 		}
 		return f
 	})
@@ -59,7 +59,8 @@ func TestAbortedRecordsStayHiddenWhenTheMarkerIsManyObjectsLater(t *testing.T) {
 	s.checkFilled("t", 0, 1, 2500)
 }
 
-// reassignTo leaves a topic's first partition with one replica, and waits until all brokers know that.
+// reassignTo reassigns a topic's first partition to a single broker, and waits until all brokers
+// know that.
 func (s readCluster) reassignTo(topic string, broker int32) {
 	s.T.Helper()
 	var q kadm.AlterPartitionAssignmentsReq

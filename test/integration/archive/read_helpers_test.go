@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// readCluster is a site whose tests make their own Fetch and ListOffsets requests.
+// readCluster is a testCluster for tests that send their own Fetch and ListOffsets requests.
 type readCluster struct {
 	*testCluster
 	raw *kgo.Broker // the first broker, at the last Fetch version that names topics
@@ -26,14 +26,14 @@ func startReadCluster(t *testing.T, n int, pairs ...string) readCluster {
 	return readCluster{testCluster: startCluster(t, n, testcluster.Set(pairs...))}.sub(t)
 }
 
-// sub returns the site for a subtest, with a connection of its own.
+// sub returns the cluster for use in a subtest, with its own connection.
 func (s readCluster) sub(t *testing.T) readCluster {
 	s.testCluster = s.with(t)
 	s.raw = s.upTo(kmsg.Fetch, 12).SeedBrokers()[0]
 	return s
 }
 
-// upTo returns a client that knows an API only up to a version.
+// upTo returns a client that supports an API only up to a version.
 func (s readCluster) upTo(key kmsg.Key, version int16, opts ...kgo.Opt) *kgo.Client {
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(int16(kmsg.ListOffsets), 11)
@@ -41,8 +41,8 @@ func (s readCluster) upTo(key kmsg.Key, version int16, opts ...kgo.Opt) *kgo.Cli
 	return s.NewClient(append(opts, kgo.MaxVersions(versions))...)
 }
 
-// tier makes a topic whose records below archived are only in the store. Those up to end stay
-// local.
+// tier creates a topic whose records below the offset archived are only in the store. The rest, up
+// to end, stay local.
 func (s readCluster) tier(topic string, archived, end int64) {
 	s.T.Helper()
 	s.CreateTopic(topic, 1, tiered, keepsNone)
@@ -51,14 +51,14 @@ func (s readCluster) tier(topic string, archived, end int64) {
 	s.fill(topic, 0, archived, end)
 }
 
-// keepFrom waits until a log has nothing local, and then ends its local retention.
+// keepFrom waits until a log has no local records, and then disables its local retention.
 func (s readCluster) keepFrom(topic string, end int64) {
 	s.T.Helper()
 	s.awaitTiered(topic, 0, end)
 	s.AlterConfigs(topic, "local.retention.ms=-2")
 }
 
-// blockObjectReads makes reads of the topics' objects hang until the result is called.
+// blockObjectReads makes reads of the topics' objects hang until release is called.
 func (s readCluster) blockObjectReads() (release func()) {
 	hold := make(chan struct{})
 	s.s3.SetFaults(func(r objstoretest.Request) objstoretest.Fault {
@@ -71,8 +71,8 @@ func (s readCluster) blockObjectReads() (release func()) {
 	return func() { close(hold) }
 }
 
-// fetchOf asks for 1 MiB from the first partition of each topic. It would wait longer than the
-// test.
+// fetchOf builds a request for 1 MiB from the first partition of each topic. Its maximum wait is
+// longer than the test.
 func fetchOf(offset int64, topics ...string) *kmsg.FetchRequest {
 	q := kmsg.NewPtrFetchRequest()
 	q.MinBytes, q.MaxWaitMillis = 1, int32(2*testcluster.Timeout/time.Millisecond)
@@ -94,7 +94,7 @@ func (s readCluster) fetch(q *kmsg.FetchRequest) (all []kmsg.FetchResponseTopicP
 	return all
 }
 
-// spanOf returns the offsets that an answer has; 0, 0 for none.
+// spanOf returns the offset range in a response, or 0, 0 if it has no records.
 func spanOf(p kmsg.FetchResponseTopicPartition) (first, end int64) {
 	for b, rest, err := batch.Next(p.RecordBatches); err == nil; b, rest, err = batch.Next(rest) {
 		if end == 0 {
@@ -164,7 +164,7 @@ func (s readCluster) equal(got, want any) {
 	}
 }
 
-// dataObjects returns the names of all pieces.
+// dataObjects returns the names of all data objects.
 func (s readCluster) dataObjects() []string {
 	return slices.DeleteFunc(s.list("topics/"), func(name string) bool { return !strings.HasSuffix(name, ".piece") })
 }

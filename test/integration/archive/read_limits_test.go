@@ -18,9 +18,9 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// KAFKA-14915 and KAFKA-19795. The store does not answer at all until the test lets it.
-//
-// A read never waits for the store; local partitions of the same fetch are answered meanwhile.
+// A fetch never waits for the object store, and the local partitions in the same request are served
+// in the meantime (KAFKA-14915 and KAFKA-19795). The store does not respond at all until the test
+// releases it.
 func TestSlowStoreDelaysOnlyArchivedRecords(t *testing.T) {
 	t.Parallel()
 	s := startReadCluster(t, 1)
@@ -45,7 +45,7 @@ func TestSlowStoreDelaysOnlyArchivedRecords(t *testing.T) {
 	search.TimeoutMillis = 20
 	s.equal(s.lookUp(search).ErrorCode, kerr.RequestTimedOut.Code)
 
-	// A connection's next request is served while a search waits.
+	// A connection's next request is served while a timestamp lookup waits.
 	search.Version, search.TimeoutMillis = 10, int32(testcluster.Timeout/time.Millisecond)
 	create := kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{
 		{Topic: "next", NumPartitions: 1, ReplicationFactor: 1},

@@ -22,7 +22,7 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// Each reader has a topic of its own, and finds nothing in the cache.
+// Each reader has its own topic, so it starts with a cold cache.
 func TestEveryKindOfReaderGetsArchivedRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	sharedCluster := startReadCluster(t, 1, "karst.store.cache.bytes=65536", "karst.console=true", "karst.http.addr=127.0.0.1:0",
@@ -32,7 +32,8 @@ func TestEveryKindOfReaderGetsArchivedRecords(t *testing.T) {
 		name string
 		read func(readCluster, string)
 	}{
-		// The console comes first. It waits for less time than the cache keeps what a reader has left.
+		// The console runs first. Its timeout is shorter than the time for which the cache keeps a
+		// reader's unread data.
 		{"console", readCluster.consolePages},
 		{"consumer", readCluster.consumerInASession},
 		{"old-consumer", readCluster.oldConsumers},
@@ -76,7 +77,7 @@ func (s readCluster) fetchesWithoutWaiting(topic string) {
 		return nil
 	})
 	q := fetchOf(0, topic)
-	q.MinBytes = 1 << 20 // no wait can bring more
+	q.MinBytes = 1 << 20 // waiting cannot return more
 	if _, end := spanOf(s.fetch(q)[0]); end == 0 {
 		s.T.Error("no records")
 	}
@@ -201,7 +202,7 @@ func (s readCluster) shareGroupWithDeadLetters(topic string) {
 			s.equal(string(r.Value), valueAt(r.Offset))
 			seen[r.Offset] = true
 			if r.Offset == 1 {
-				s.checkFilled("filler", 0, 0, 300) // it takes the cache
+				s.checkFilled("filler", 0, 0, 300) // this evicts the rest of the cache
 				r.Ack(kgo.AckReject)
 			}
 		}
@@ -244,7 +245,8 @@ func (s readCluster) consolePages(topic string) {
 	s.equal(strings.Contains(lines.Text(), "seen-live"), true)
 }
 
-// KAFKA-15388. A mirror that still compacts its copy must not take a slow read for such a gap.
+// KAFKA-15388. A mirror that still compacts its mirror topic must not mistake a slow read for a
+// compaction gap.
 func TestConsumersAndMirrorsSkipTheGapsOfAFormerlyCompactedTopic(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startReadCluster(t, 1, "log.cleaner.backoff.ms=10")
@@ -294,8 +296,8 @@ func TestConsumersAndMirrorsSkipTheGapsOfAFormerlyCompactedTopic(t *testing.T) {
 	release := s.blockObjectReads()
 	change(kctlmsg.MirrorResume)
 	awaitMisses(1)
-	s.Produce("t", 0, "g") // a session answers for a partition only if it has changed
-	awaitMisses(10)        // two for each empty fetch; then the mirror has asked for the partition alone
+	s.Produce("t", 0, "g") // a fetch session returns a partition only if it has changed
+	awaitMisses(10)        // two per empty fetch; by then the mirror has fetched the partition alone
 	release()
 	s.equal(target.Read("t", 0, len(want)+1), append(want, "9:f"))
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// An old copy of a broker replaces the cluster, and a producer returns before the store is claimed.
+// The cluster is recovered from an old snapshot of one broker, and a producer reconnects before the
+// store is claimed.
 func TestClusterRecoveredFromAnOldDiskSnapshot(t *testing.T) {
 	testkit.SlowParallel(t)
 	where, original, saved := directory(t), t.TempDir(), filepath.Join(t.TempDir(), "copy")

@@ -34,7 +34,7 @@ func (s *testCluster) createBackup() kctlmsg.Backup {
 	}
 }
 
-// dataObjectsOf returns the pieces that a backup has of partition 0 of a topic, by their keys.
+// dataObjectsOf returns a backup's data objects for partition 0 of a topic, by key.
 func (b backup) dataObjectsOf(topic string) map[string]archive.DataObject {
 	t, _ := b.Image.Topic(topic)
 	id, dataObjects := metadata.PartitionID{Topic: t.ID}, map[string]archive.DataObject{}
@@ -46,7 +46,7 @@ func (b backup) dataObjectsOf(topic string) map[string]archive.DataObject {
 	return dataObjects
 }
 
-// corruptObject deletes an object, or changes a byte of it. undo brings it back.
+// corruptObject deletes an object, or changes one of its bytes. undo restores it.
 func (s *testCluster) corruptObject(key string, deletes bool) (undo func()) {
 	s.T.Helper()
 	object, err := s.store.Get(s.Ctx(), key)
@@ -61,8 +61,8 @@ func (s *testCluster) corruptObject(key string, deletes bool) (undo func()) {
 	return func() { s.Must(s.store.Put(s.Ctx(), key, objstore.Bytes(object))) }
 }
 
-// awaitLoss waits until doctor has a critical finding that begins with a text, and no backup is
-// called good.
+// awaitLoss waits until the doctor reports a critical finding that begins with the text, and no
+// backup is listed as good.
 func (s *testCluster) awaitLoss(text string) {
 	s.T.Helper()
 	s.Eventually(func() error {
@@ -107,7 +107,7 @@ func TestNextBackupIsIntactOrReportsTheLossOfAnyObject(t *testing.T) {
 	}
 
 	last := s.openBackup(s.createCompleteBackup().Name)
-	keys := func() []string { // mending a compacted topic changes its objects
+	keys := func() []string { // repairing a compacted topic changes its objects
 		return append(last.objects(), archive.OwnerKey, archive.BackupKey(last.Name))
 	}
 	for _, deletes := range []bool{true, false} {
@@ -184,7 +184,8 @@ func TestLossFoundByAConsumerSurvivesAControllerChange(t *testing.T) {
 	s.awaitLoss(missingRangeText("unread", 0, 1))
 }
 
-// For each piece that the owner writes, the store has an abandoned one of equal offsets and size.
+// For each data object that the owner writes, the store has an abandoned one with the same offsets
+// and size.
 func TestRepairAfterATakeoverUsesNoAbandonedRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	topics, written := []string{"old", "t"}, time.Now()
@@ -262,14 +263,14 @@ func TestRepairAfterATakeoverUsesNoAbandonedRecords(t *testing.T) {
 			read += reader.PollFetches(ctx).NumRecords()
 		}
 	}
-	poll(1) // the broker now caches the catalog that lacks the piece
+	poll(1) // the broker now caches the catalog without the data object
 	undo()
 	wantSound("a tiered piece that is back")
 	poll(2)
 	s.checkFilled("old", 0, 0, 2)
 }
 
-// A rule that expires objects by their age deletes the oldest ones, whatever they are.
+// A lifecycle rule that expires objects by age deletes the oldest ones, whatever they contain.
 func TestDeletionsByALifecycleRuleAreDetectedAndRepaired(t *testing.T) {
 	testkit.SlowParallel(t)
 	server := s3test.StartReal(t)

@@ -53,7 +53,7 @@ func (s *testCluster) joinStreams(member string) {
 	})
 }
 
-// The members in the point are gone with the old cluster, and have never left.
+// The group members in the backup disappeared with the old cluster, and never left their groups.
 func TestGroupsReplaceTheirOldMembersAfterATakeover(t *testing.T) {
 	testkit.SlowParallel(t)
 	quick := []string{"group.streams.initial.rebalance.delay.ms=0"}
@@ -79,7 +79,7 @@ func TestGroupsReplaceTheirOldMembersAfterATakeover(t *testing.T) {
 	s.wantOffset("app", "t", 2)
 }
 
-// Nobody has restarted the producers, and the new cluster answers at the old one's address.
+// The producers have not been restarted, and the new cluster listens at the old one's address.
 func TestProducersOfALostClusterNeitherLoseNorDuplicateRecords(t *testing.T) {
 	t.Parallel()
 	s := startClusterOn(t, directory(t), 1, restorable()...)

@@ -35,14 +35,14 @@ func (s *testCluster) successor(n int, opts ...testcluster.Option) *testCluster 
 	return next
 }
 
-// loseCluster stops all brokers, whose data is in memory.
+// loseCluster stops all brokers. Their data is in memory, so it is lost.
 func (s *testCluster) loseCluster() {
 	for _, b := range s.Brokers {
 		b.Stop()
 	}
 }
 
-// imageAt returns the metadata in a point.
+// imageAt returns the metadata image in a backup.
 func (s *testCluster) imageAt(p kctlmsg.Backup) *metadata.Image {
 	s.T.Helper()
 	name, _ := archive.ParseName(p.Name)
@@ -183,7 +183,7 @@ func wantAdded(t *testing.T, before, after *metadata.Image) {
 	}
 }
 
-// The point is older than the retention of its records and of its offsets.
+// The backup is older than the retention of its records and of its committed offsets.
 func TestRestoreOfABackupOlderThanRetention(t *testing.T) {
 	t.Parallel()
 	const age = 30 * 24 * time.Hour
@@ -244,10 +244,9 @@ func TestRestoreFromAnEncryptedStore(t *testing.T) {
 	s.checkFilled("t", 0, 0, 30)
 }
 
-// A take-over copies nothing of a tiered topic, and still finds what is missing.
-//
-// A missing or damaged object fails a restore by name, also one that is not copied. Coordinators
-// load restored groups after all other topics.
+// A missing or corrupt object fails a restore with an error that names it. That includes the
+// objects of a tiered topic, although a takeover does not copy them. Coordinators load restored
+// groups after all other topics.
 func TestTakeoverFailsOnAMissingDataObject(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startCluster(t, 1, restorable()...)
@@ -307,20 +306,21 @@ func TestTakeoverFailsOnAMissingDataObject(t *testing.T) {
 	}
 	s.dropTopic("copy")
 
-	// The way on without a topic that cannot be mended.
+	// The operator can continue without a topic that cannot be repaired.
 	fails("hot")
 	s.dropTopic("hot")
 	s.wantNote(s.restore(kctlmsg.RestoreRequest{TakeOver: true}).Notes, "hot was deleted")
 	s.checkFilled("cold", 0, 0, 1)
 }
 
-// isTakenOver reports whether the store has left its first generation.
+// isTakenOver reports whether the store is past its first generation.
 func (s *testCluster) isTakenOver() bool {
 	owner, err := storereader.ReadOwner(s.T.Context(), s.store)
 	return err == nil && owner.Generation > 1
 }
 
-// The old cluster lives on, and has deleted since what the older point has. Its points expire.
+// The old cluster is still running, and has since deleted the records of the older backup. Its
+// backups expire.
 func TestTakeoverFromAnOlderBackupSurvivesGC(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startCluster(t, 1, restorable(testcluster.Set("karst.backup.retention.ms=1"))...)

@@ -12,10 +12,11 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// The drill's retention never runs by its interval, and its topic would keep all records locally.
+// In the drill cluster, the periodic retention check never runs, and the topic would keep all
+// records locally.
 func TestTieredTopicIsTieredAgainWhileItIsRestored(t *testing.T) {
 	testkit.SlowParallel(t)
-	const records = 200 // ten pieces
+	const records = 200 // ten data objects
 	old := startClusterOn(t, directory(t), 1, restorable()...)
 	old.CreateTopic("t", 1, tiered)
 	old.fill("t", 0, 0, records)
@@ -76,7 +77,7 @@ func TestRunningClusterKeepsOrReclaimsItsStore(t *testing.T) {
 	a.awaitTiered("t", 0, 40)
 	a.checkFilled("t", 0, 0, 40)
 
-	// The newest complete backup is the drill's.
+	// The newest complete backup is the one made by the drill cluster.
 	if v, err := callController(a, kctlmsg.VerifyBackup, kctlmsg.VerifyBackupRequest{}); err != nil || v.Backup.Name != own.Name {
 		t.Errorf("verify takes %s, want %s: %v", v.Backup.Name, own.Name, err)
 	}

@@ -26,7 +26,8 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// restorable are the options of a site that backs everything up, and whose groups are quick.
+// restorable returns the options of a cluster that backs up every topic and whose groups rebalance
+// quickly.
 func restorable(more ...testcluster.Option) []testcluster.Option {
 	return append([]testcluster.Option{
 		testcluster.Set("karst.backup=true", "group.initial.rebalance.delay.ms=0"),
@@ -34,11 +35,11 @@ func restorable(more ...testcluster.Option) []testcluster.Option {
 	}, more...)
 }
 
-// createCompleteBackup makes a backup.
+// createCompleteBackup makes a backup that is not partial.
 func (s *testCluster) createCompleteBackup() kctlmsg.Backup {
 	s.T.Helper()
 	var p kctlmsg.Backup
-	s.Eventually(func() error { // a partial one comes of an election, which the tests provoke
+	s.Eventually(func() error { // the elections that the tests provoke cause partial backups
 		ticket := rand.Text()
 		for {
 			a, err := callController(s, kctlmsg.CreateBackup, kctlmsg.CreateBackupRequest{Ticket: ticket})
@@ -55,7 +56,7 @@ func (s *testCluster) createCompleteBackup() kctlmsg.Backup {
 	return p
 }
 
-// callController sends a request to each running broker until one is the controller.
+// callController sends a request to each running broker until it reaches the controller.
 func callController[Q any, A interface{ AsFailure() kctlmsg.Failure }](s *testCluster, m kctlmsg.Method[Q, A], q Q,
 ) (a A, err error) {
 	s.T.Helper()
@@ -81,7 +82,7 @@ func callController[Q any, A interface{ AsFailure() kctlmsg.Failure }](s *testCl
 
 func (s *testCluster) startRestore(q kctlmsg.RestoreRequest) (kctlmsg.RestorePlan, error) {
 	s.T.Helper()
-	q.ID, q.OwnerIsGone = rand.Text(), q.TakeOver // the watch of the owner takes 30 s
+	q.ID, q.OwnerIsGone = rand.Text(), q.TakeOver // checking that the owner is gone takes 30 s
 	return callController(s, kctlmsg.StartRestore, q)
 }
 
@@ -113,7 +114,7 @@ func (s *testCluster) restoreEnds(id, state string) kctlmsg.RestoreStatus {
 	return r
 }
 
-// restore returns the plan of a restore that is done, with the notes of its end.
+// restore runs a restore to completion, and returns its plan with the final notes.
 func (s *testCluster) restore(q kctlmsg.RestoreRequest) kctlmsg.RestorePlan {
 	s.T.Helper()
 	plan, err := s.startRestore(q)
@@ -136,7 +137,8 @@ func (s *testCluster) wantNote(notes []kctlmsg.Note, words string) {
 	}
 }
 
-// editBackup applies commands to the image in a point. That makes states which last only a moment.
+// editBackup applies commands to the metadata image in a backup. This creates states that normally
+// last only a moment.
 func (s *testCluster) editBackup(name string, commands func(*metadata.Image) []metadata.Command) {
 	s.T.Helper()
 	parsed, _ := archive.ParseName(name)
@@ -151,7 +153,8 @@ func (s *testCluster) editBackup(name string, commands func(*metadata.Image) []m
 	s.Must(s.store.Put(s.Ctx(), archive.BackupKey(parsed), objstore.Bytes(object)))
 }
 
-// decideCommit makes a point look as if its cut had come between a commit and the markers.
+// decideCommit makes a backup look as if it had been taken between a commit decision and its
+// markers.
 func (s *testCluster) decideCommit(savedBackup, transactionalID string) {
 	s.T.Helper()
 	s.editBackup(savedBackup, func(im *metadata.Image) []metadata.Command {
@@ -210,15 +213,15 @@ func (s *testCluster) idOf(topic string) (id uuid.UUID) {
 	return id
 }
 
-// dataObjectsOf names the pieces of a partition.
+// dataObjectsOf returns the names of a partition's data objects.
 func (s *testCluster) dataObjectsOf(topic uuid.UUID, partition int32) []string {
 	s.T.Helper()
 	names := s.list(archive.PartitionPrefix(metadata.PartitionID{Topic: topic, Partition: partition}))
 	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".piece") })
 }
 
-// blockReads makes the brokers wait for the pieces of a partition, except for the first few
-// that they ask for. A new leader may read those again.
+// blockReads blocks the brokers' reads of a partition's data objects, except for the first few
+// objects that they request. A new leader may read those again.
 func (s *testCluster) blockReads(topic uuid.UUID, partition int32, few int) (release func()) {
 	prefix := archive.PartitionPrefix(metadata.PartitionID{Topic: topic, Partition: partition})
 	hold := make(chan struct{})
@@ -275,8 +278,8 @@ func (s *testCluster) wantOffset(group, topic string, want int64) {
 	}
 }
 
-// wantValues checks the committed values of partition 0, after writing one more. So the topic takes
-// records, no transaction is open in it, and it has no others.
+// wantValues writes one more value to partition 0 and then checks its committed values. This shows
+// that the topic accepts writes, has no open transaction, and has no other records.
 func (s *testCluster) wantValues(topic string, want ...string) {
 	s.T.Helper()
 	last := "last-" + rand.Text()
@@ -298,8 +301,8 @@ func (s *testCluster) wantValues(topic string, want ...string) {
 	}
 }
 
-// consumeInShareGroup reads and accepts n records as the only member of a share group, which starts at the
-// beginning of a topic that is new to it.
+// consumeInShareGroup reads and accepts n records as the only member of a share group. The group
+// starts at the beginning of a topic that it has not read before.
 func (s *testCluster) consumeInShareGroup(group, topic string, n int) (values []string) {
 	s.T.Helper()
 	q := kmsg.NewPtrIncrementalAlterConfigsRequest()
@@ -325,7 +328,7 @@ func (s *testCluster) consumeInShareGroup(group, topic string, n int) (values []
 	return values
 }
 
-// awaitRetention returns once retention has run on the one broker of a site.
+// awaitRetention returns once retention has run on the cluster's only broker.
 func (s *testCluster) awaitRetention() {
 	s.T.Helper()
 	topic := "probe-" + rand.Text()

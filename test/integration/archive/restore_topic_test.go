@@ -48,7 +48,7 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 	s.CreateTopic("orders", 3, "max.message.bytes=5000", "retention.ms=-1")
 	s.fill("orders", 0, 0, 60)
 	s.fill("orders", 1, 0, 10)
-	s.dropBelow("orders", 0, 27) // inside a batch and a piece
+	s.dropBelow("orders", 0, 27) // inside a batch and a data object
 	s.dropBelow("orders", 1, 10)
 	s.commitOffset("billing", "orders", 41)
 	s.commitOffset("ahead", "orders", 1000)
@@ -81,7 +81,7 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 		t.Errorf("the emptied partition has the offsets %d to %d, want 10 to 10", start, end)
 	}
 
-	// It goes on, and is backed up again.
+	// The restored topic accepts writes, and is backed up again.
 	s.fill("orders", 1, 10, 70)
 	s.fill("orders", 2, 0, 60)
 	s.createCompleteBackup()
@@ -92,12 +92,12 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 	s.wantOffset("billing", "again", 41)
 }
 
-// restoreAcrossAnElection stops the controller when each partition has copied one piece. With as
-// many partitions as brokers, it leads one.
+// restoreAcrossAnElection stops the controller when each partition has ingested one data object.
+// There are as many partitions as brokers, so the controller leads one of them.
 func (s *testCluster) restoreAcrossAnElection(q kctlmsg.RestoreRequest) {
 	s.T.Helper()
 	hold := make(chan struct{})
-	var first sync.Map // piece by partition
+	var first sync.Map // data object by partition
 	s.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) {
 		if r.Op == objstore.Get && strings.HasSuffix(r.Name, ".piece") {
 			if dataObject, _ := first.LoadOrStore(path.Dir(r.Name), r.Name); dataObject != r.Name {
@@ -189,7 +189,7 @@ func restoreAtATime(s *testCluster) {
 	s.wantValues("timed-exact", "a", "b", "c")
 }
 
-// A client has created the deleted topic anew, and the backups went on.
+// A client has recreated the deleted topic, and backups have continued since.
 func restoreNamesTheOlderTopic(s *testCluster) {
 	s.CreateTopic("twice", 1)
 	s.Produce("twice", 0, "older")
@@ -228,11 +228,12 @@ func restoreEndsTransactions(s *testCluster) {
 	s.wantOffset("undecided", "txn-2", -1)
 }
 
-// A producer's first batch in the restored topic has the id and the sequence of one in the backup.
+// A producer's first batch in the restored topic has the same producer id and sequence number as a
+// batch in the backup.
 func restoreDropsProducerState(s *testCluster) {
 	s.CreateTopic("ids", 1)
 	s.createCompleteBackup()
-	s.restore(kctlmsg.RestoreRequest{Topic: "ids", As: "ids-0"}) // it moves the counter, if no other has
+	s.restore(kctlmsg.RestoreRequest{Topic: "ids", As: "ids-0"}) // advances the counter, if no other restore has
 	recent := s.NewClient()
 	write := func(topic, value string) {
 		for _, c := range []*kgo.Client{s.Client, recent} {
@@ -299,7 +300,7 @@ func restoreCompacted(s *testCluster) {
 		return nil
 	})
 	put("end", []byte("."))
-	s.AlterConfigs("table", "delete.retention.ms=86400000") // so that the copy keeps a tombstone for its reader
+	s.AlterConfigs("table", "delete.retention.ms=86400000") // so that the restored topic keeps a tombstone for its consumer
 	s.createCompleteBackup()
 
 	s.restore(kctlmsg.RestoreRequest{Topic: "table", As: "table-2"})
@@ -355,7 +356,7 @@ func restoreSuspendsRetention(s *testCluster) {
 	if r.LeftBytes >= r.Bytes || r.Bytes != plan.Topics[0].CopyBytes {
 		s.T.Errorf("with one of two partitions copied, the status is %+v", r)
 	}
-	s.AlterConfigs("short-2", "retention.ms=1") // without the point's age
+	s.AlterConfigs("short-2", "retention.ms=1") // without the backup's age
 	s.awaitRetention()
 	s.checkFilled("short-2", 0, 0, 30)
 	err = s.NewClient().ProduceSync(s.Ctx(), &kgo.Record{Topic: "short-2"}).FirstErr()
@@ -404,7 +405,7 @@ func restoreNamesTheBadObject(s *testCluster) {
 	s.Must(s.store.Delete(s.Ctx(), dataObject))
 	id := fails()
 
-	// An outage is no failure, and the mended restore goes on.
+	// A store outage does not fail the restore, which resumes after the repair.
 	s.Must(s.store.Put(s.Ctx(), dataObject, objstore.Bytes(whole)))
 	s.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) {
 		if strings.HasSuffix(r.Name, dataObject) {
@@ -421,7 +422,7 @@ func restoreNamesTheBadObject(s *testCluster) {
 	s.restoreEnds(id, kctlmsg.RestoreDone)
 	s.checkFilled("frail-2", 0, 0, 10)
 
-	// Lost offsets of groups must not lock the records away.
+	// The loss of group offsets must not prevent the records from being restored.
 	groups := s.idOf(metadata.OffsetsTopic)
 	s.Must(s.store.Delete(s.Ctx(), slices.Concat(s.dataObjectsOf(groups, 0), s.dataObjectsOf(groups, 1))...))
 	q.As, dataObject = "frail-3", "--resume --partial"

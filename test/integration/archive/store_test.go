@@ -190,7 +190,7 @@ func (s *testCluster) takeOverAll() error {
 	return nil
 }
 
-// verifyAll returns the problems that a deep verification of the newest point finds.
+// verifyAll returns the problems that a deep verification of the newest backup finds.
 func (s *testCluster) verifyAll() (problems string) {
 	s.T.Helper()
 	for q := (kctlmsg.VerifyBackupRequest{Deep: true}); ; {

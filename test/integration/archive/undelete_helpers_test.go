@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// startWithoutStore starts n brokers that have no store, and can be killed and restarted.
+// startWithoutStore starts n brokers that have no object store, and can be killed and restarted.
 func startWithoutStore(t *testing.T, n int, opts ...testcluster.Option) *testCluster {
 	t.Helper()
 	quickGroups := testcluster.Set("offsets.topic.num.partitions=2", "share.coordinator.state.topic.num.partitions=2",
@@ -24,7 +24,7 @@ func startWithoutStore(t *testing.T, n int, opts ...testcluster.Option) *testClu
 	return &testCluster{Cluster: testcluster.Start(t, n, quickGroups, testcluster.Combine(opts...))}
 }
 
-// deletedTopics lists the deleted topics, once all running brokers answer.
+// deletedTopics lists the deleted topics, once all running brokers respond.
 func (s *testCluster) deletedTopics(names ...string) (list kctlmsg.DeletedTopics) {
 	s.T.Helper()
 	s.Eventually(func() (err error) {
@@ -72,7 +72,7 @@ func undeleteOf(topic string) kctlmsg.UndeleteRequest {
 	return kctlmsg.UndeleteRequest{Topic: kctlmsg.TopicRef{Name: topic}}
 }
 
-// undelete returns the plan of an undelete that is done.
+// undelete runs an undelete to completion, and returns its plan.
 func (s *testCluster) undelete(q kctlmsg.UndeleteRequest) kctlmsg.RestorePlan {
 	s.T.Helper()
 	plan, err := s.startUndelete(q)

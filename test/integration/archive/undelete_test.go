@@ -99,7 +99,7 @@ func TestRunningConsumerContinuesAfterAnUndelete(t *testing.T) {
 		return testkit.ErrorUnless(member == "", "the consumer has joined without a topic")
 	})
 
-	// The copy is held back, so that the consumer joins while the topic is incomplete.
+	// Ingestion is blocked, so that the consumer joins while the topic is incomplete.
 	hold := make(chan struct{})
 	release := sync.OnceFunc(func() { close(hold) })
 	defer release()
@@ -278,7 +278,7 @@ func TestUndeleteOfATieredTopicPointsToTheStore(t *testing.T) {
 	s.undelete(undeleteOf("local"))
 	s.checkFilled("local", 0, 0, 50)
 	s.rejectsUndelete(undeleteOf("remote"), "`kctl backup restore --topic remote --partial`")
-	s.Eventually(func() error { // the point of the deletion is written in the background
+	s.Eventually(func() error { // the backup for the deletion is written in the background
 		_, err := s.startRestore(kctlmsg.RestoreRequest{Topic: "remote", Partial: true, DryRun: true})
 		return err
 	})
@@ -337,7 +337,7 @@ func (s *testCluster) write(topic string, mebibytes int) {
 	}
 }
 
-// noDiskWarnings is a broker's log that fails the test at a warning about a disk.
+// noDiskWarnings is a log writer that fails the test when a broker logs a disk warning.
 type noDiskWarnings struct{ t *testing.T }
 
 func (l noDiskWarnings) Write(line []byte) (int, error) {

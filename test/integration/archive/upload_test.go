@@ -22,8 +22,8 @@ import (
 
 func frequentGC() testcluster.Option { return testcluster.Set("karst.store.sweep.interval.ms=100") }
 
-// awaitNoGarbage waits until topics/ has one catalog of that many bytes and its pieces, and nothing
-// else. With 0 bytes it may also be empty.
+// awaitNoGarbage waits until topics/ contains only one catalog of that many bytes and its data
+// objects. With 0 bytes it may also be empty.
 func (s *testCluster) awaitNoGarbage(bytes int64) {
 	s.T.Helper()
 	ctx := s.Ctx()
@@ -88,7 +88,8 @@ func TestLateUploadsOfAStoppedLeaderLeaveNoGarbage(t *testing.T) {
 	bytes := s.awaitTiered("clicks", 0, 200).ArchivedBytes
 	s.awaitNoGarbage(bytes)
 
-	// The sweep must wait, or it could take the late catalog before the test has seen it.
+	// Garbage collection must wait, or it could delete the late catalog before the test has seen
+	// it.
 	s.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) {
 		if r.Op != objstore.Get {
 			f.Err = objstoretest.ErrUnavailable
@@ -129,7 +130,7 @@ func TestProducersContinueWhileUploadsFail(t *testing.T) {
 func TestUploadRateLimitChangesAtRunTime(t *testing.T) {
 	testkit.SlowParallel(t)
 	const rate = "remote.log.manager.copy.max.bytes.per.second"
-	s := startCluster(t, 1, testcluster.Set(rate+"=1")) // one piece passes, and the next takes an hour
+	s := startCluster(t, 1, testcluster.Set(rate+"=1")) // one data object passes, and the next takes an hour
 	s.CreateTopic("clicks", 1, tiered)
 	s.fill("clicks", 0, 0, 100)
 	s.await("clicks", 0, "a lag", func(p kctlmsg.ArchivedPartition) bool { return p.LagMs > 300 })
@@ -180,7 +181,7 @@ func TestDeletedRecordsAreRemovedFromTheStore(t *testing.T) {
 	}
 }
 
-// inTurn gives the options to one broker after the other.
+// inTurn returns an option that applies the next of the given options to each successive broker.
 func inTurn[F ~func(T), T any](options ...F) F {
 	return func(o T) {
 		options[0](o)

@@ -83,7 +83,8 @@ func TestOversizedGroupIsReportedWithItsSetting(t *testing.T) {
 	testkit.Eventually(t, "the group gets its partitions", func() bool { return assign() == 0 })
 }
 
-// The metadata refuses an id beyond its limit with a code that usually blames the client.
+// The metadata rejects a transactional id beyond its limit with a code that usually indicates a
+// client error.
 func TestTransactionalIDLimitFailsTheHealthCheck(t *testing.T) {
 	t.Parallel()
 	r := start(t, func(api protocol.API) protocol.API {
@@ -208,7 +209,7 @@ func TestAuthFailuresAreShownOnlyToAuthorizedUsers(t *testing.T) {
 	r.Must(has(all, "--allow User:app --op describe --topic salaries`"))
 	r.Must(has(all, "before SASL authentication", "password", "new connections of User:app"))
 	r.Must(testkit.ErrorUnless(strings.Count(all, "connections-refused") == 3, "want app, strangers and HTTP: %s", all))
-	// The findings can enter the history in different examinations. Wait for each one whose names
+	// The findings can enter the history in different doctor runs. Wait for each one whose names
 	// must be hidden below.
 	testkit.AwaitCostly(t, func() error {
 		return has(r.mustKctl("events"), "clients-refused", "salaries", "new connections of User:app")

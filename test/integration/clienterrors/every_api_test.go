@@ -22,12 +22,13 @@ import (
 	"github.com/karstlog/karst/protocol/rawconn"
 )
 
-// unknownErrorCode is an error code that neither Kafka nor any table of Karst has.
+// unknownErrorCode is an error code that neither Kafka nor any table of Karst defines.
 const unknownErrorCode = 999
 
 func reasonFor(key int16) string { return fmt.Sprintf("gremlin %d is loose", key) }
 
-// failForVictim makes an API fail for one client, by the way in which its real handler replies.
+// failForVictim makes an API fail for one client, through the same reply path that its real handler
+// uses.
 func failForVictim(api protocol.API) protocol.API {
 	serve := api.Serve
 	api.Serve = func(c *protocol.Call) {
@@ -112,7 +113,7 @@ func TestUnknownErrorOfEachAPIIsReportedEverywhere(t *testing.T) {
 			continue
 		}
 		req, id, why := kmsg.RequestForKey(api.Key), "requests-failing", reasonFor(api.Key)
-		if api.Key == kmsg.ApiVersions.Int16() { // the server itself answers it, and refuses an empty name
+		if api.Key == kmsg.ApiVersions.Int16() { // the server handles it directly, and rejects an empty name
 			id, why = "clients-refused", "malformed"
 		}
 		req.SetVersion(api.Max)

@@ -61,7 +61,7 @@ func (r *testCluster) send(cl *kgo.Client, req kmsg.Request) kmsg.Response {
 // kctl returns all that a command has printed, with single spaces, and its status.
 func (r *testCluster) kctl(line string) (string, int) {
 	cmd := exec.Command(proc.Binary(r.T), append(strings.Fields(line+" -b "+r.addr), r.authFlags...)...)
-	out, _ := cmd.CombinedOutput() // the status tells
+	out, _ := cmd.CombinedOutput() // the exit status shows a failure
 	return strings.Join(strings.Fields(string(out)), " "), cmd.ProcessState.ExitCode()
 }
 

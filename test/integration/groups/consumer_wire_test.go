@@ -32,7 +32,8 @@ var wireSettings = []karsttest.Option{
 	karsttest.Setting("group.consumer.assignment.interval.ms", "0"),
 }
 
-// The transcript holds the answers of Apache Kafka 4.4, and the bytes of the records that it wrote.
+// The transcript holds the responses of Apache Kafka 4.4, and the bytes of the records that it
+// wrote.
 func TestConsumerProtocolMatchesKafka(t *testing.T) {
 	const path = "testdata/consumer-kafka-4.4.txt"
 	w := &rawClient{t: t, addr: *kafka}
@@ -136,7 +137,7 @@ func staticMember(w *rawClient) {
 	w.records()
 }
 
-// Kafka resolves the expression after it has answered, so only the outcome is compared.
+// Kafka resolves the regular expression after it has responded, so only the outcome is compared.
 func regularExpression(w *rawClient) {
 	before := len(w.lines)
 	a := w.join("m1", regex(w.topic+"|w"))
@@ -193,11 +194,11 @@ func emptyGroups(w *rawClient) {
 	w.commit("", -1, 1)
 }
 
-// rawClient sends raw requests and keeps a transcript.
+// rawClient sends raw requests and records a transcript.
 type rawClient struct {
 	t            *testing.T
 	addr         string
-	client, old  *kgo.Client // old speaks the versions from before member epochs
+	client, old  *kgo.Client // old uses the API versions from before member epochs
 	topic, group string
 	topicID      [16]byte
 	producer     *kmsg.InitProducerIDResponse
@@ -302,7 +303,8 @@ func (w *rawClient) beat(member string, epoch int32, with ...func(*heartbeat)) *
 	return a
 }
 
-// commit commits plainly and in a transaction, each in the newest version and an old one, and then fetches the offset.
+// commit commits an offset with and without a transaction, each with the newest API version and an
+// old one, and then fetches the offset.
 func (w *rawClient) commit(member string, epoch, partition int32) {
 	p := w.producer
 	add := &kmsg.AddOffsetsToTxnRequest{TransactionalID: w.topic, ProducerID: p.ProducerID, ProducerEpoch: p.ProducerEpoch, Group: w.group}

@@ -1,4 +1,5 @@
-// Package metadatarollback tests transactions on brokers whose metadata is older than their logs.
+// Package metadatarollback tests transactions on brokers whose metadata has been rolled back, so
+// that it is older than their partition logs.
 package metadatarollback
 
 import (
@@ -19,7 +20,7 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// testCluster has the topic t with three partitions of one replica.
+// testCluster has the topic t, with three partitions of one replica each.
 type testCluster struct {
 	testcluster.Cluster
 	dir      string
@@ -118,10 +119,10 @@ func (s *testCluster) find(name string) (paths []string) {
 	return paths
 }
 
-// snapshot copies a directory of a broker that has no work, and returns what puts the copy back.
+// snapshot copies a directory of an idle broker, and returns a function that restores the copy.
 func (s *testCluster) snapshot(dir string) (restore func()) {
 	var copied string
-	s.Eventually(func() error { // a temporary file may vanish
+	s.Eventually(func() error { // a temporary file may disappear
 		copied = s.T.TempDir()
 		return os.CopyFS(copied, os.DirFS(dir))
 	})

@@ -39,7 +39,7 @@ func TestRevocationsSurviveAFailback(t *testing.T) {
 	standby.change("main", kctlmsg.MirrorFailover)
 	standby.awaitState("main", kctlmsg.StateStopped)
 
-	main.revoke(readersOfT("carol")) // these two changes were never copied
+	main.revoke(readersOfT("carol")) // these two changes were never mirrored
 	main.grant(readersOfT("late"))
 	standby.revoke(readersOfT("alice"))
 	standby.setQuota(kadm.AlterClientQuotaOp{Value: 2000})
@@ -73,7 +73,7 @@ func TestRevocationsPersistBetweenTwoActiveSites(t *testing.T) {
 	west.create("east", east)
 	east.grant(readersOfT("a", "b"))
 	west.awaitAccess("a", "b")
-	west.change("east", kctlmsg.MirrorPause) // so east polls while west still has its copy
+	west.change("east", kctlmsg.MirrorPause) // so east polls while west still has the mirrored ACL
 	east.revoke(readersOfT("a"))
 	west.grant(readersOfT("c"))
 	east.awaitAccess("b", "c")

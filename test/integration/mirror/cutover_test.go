@@ -40,7 +40,8 @@ func mentions(notes []kctlmsg.MirrorNote, text string) bool {
 func TestCutoverMirrorsWhatIsAddedToTheSourceWhileItWaits(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startSite(t, 1, testcluster.Topic("orders", 1, "max.message.bytes=5000"))
-	// No poll comes by itself, so the cut-over must find the new topics and partitions.
+	// The mirror does not poll the source periodically here, so the cutover must find the new
+	// topics and partitions.
 	here := startSite(t, 1, testcluster.Set("mirror.metadata.refresh.interval.ms=3600000"),
 		testcluster.Set("mirror.num.replica.fetchers=3"))
 	old.Produce("orders", 0, "a", "b")
@@ -130,8 +131,8 @@ func TestCutoverOfOneTopicReportsLateWrites(t *testing.T) {
 	}
 }
 
-// The group's offset has too much metadata for this cluster. That stops the cut-over after its
-// freeze.
+// The group's offset has too much metadata for this cluster. That stops the cutover after it has
+// frozen the source.
 func TestFreezeIsLiftedWhenACutoverTimesOut(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startSite(t, 1, testcluster.Topic("own", 1, "max.message.bytes=5000"), testcluster.Topic("plain", 1))
@@ -154,7 +155,7 @@ func TestFreezeIsLiftedWhenACutoverTimesOut(t *testing.T) {
 	}
 }
 
-// The group keeps its members until the test lets it go, so the first cut-over cannot end.
+// The group keeps its members until the test releases them, so the first cutover cannot finish.
 func TestCutoverContinuesUnderANewController(t *testing.T) {
 	testkit.SlowParallel(t)
 	old, here := startSite(t, 1, testcluster.Topic("orders", 3)), startSite(t, 3)

@@ -23,7 +23,8 @@ func (s *site) produceBatch(topic string, values ...string) {
 	s.Must(written.Err())
 }
 
-// wantRecovery waits until a topic has failed, and recovers it at the cost of the given offsets.
+// wantRecovery waits until a topic has failed, recovers it, and checks that the given offsets are
+// lost.
 func (s *site) wantRecovery(topic, reason string, from, to int64) {
 	s.T.Helper()
 	s.awaitFailure(topic, reason)

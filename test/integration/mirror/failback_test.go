@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// end ends a mirror's copy, and waits until its topics take writes.
+// end ends a mirror with a cutover or a failover, and waits until its topics accept writes.
 func (s *site) end(name string, action kctlmsg.MirrorAction, deletions kctlmsg.DeletionsChoice) kctlmsg.ChangeMirrorResponse {
 	s.T.Helper()
 	reply := s.try(kctlmsg.ChangeMirrorRequest{Name: name, Action: action, Deletions: deletions})
@@ -52,7 +52,7 @@ func TestFailbackRestoresRecordsThatAFailoverPreserved(t *testing.T) {
 	main.wantRecords("part", 0, "0:a", "1:b", "2:c")
 }
 
-// The main site has compacted a value away because of a later one, which the return discards.
+// The primary has compacted a value away because of a later one, which the failback discards.
 func TestFailbackRestoresAValueCompactedAwayByADiscardedOne(t *testing.T) {
 	testkit.SlowParallel(t)
 	// A leader that has not compacted cannot know that its followers have not either.
@@ -141,7 +141,7 @@ func TestFailbackKeepsTheHistoryOfThePrimary(t *testing.T) {
 	standby.create("main", main, "topic.properties.exclude=retention.*")
 	standby.awaitEnd("main", "ledger", 0, 1)
 	standby.awaitRetention()
-	standby.awaitOffsets("ledger", 0, 1) // without a retention of its own, the copy keeps everything
+	standby.awaitOffsets("ledger", 0, 1) // without its own retention, the mirror topic keeps everything
 	standby.AlterConfigs("ledger", "retention.ms=604800000")
 	standby.awaitOffsets("ledger", 1, 1)
 	main.Produce("ledger", 0, "new")
@@ -227,7 +227,7 @@ func TestTopicsThatTheLiveSiteHasDeletedDoNotComeBack(t *testing.T) {
 	main.AlterConfigs("replaced", "min.insync.replicas=1")
 	standby.create("main", main)
 	standby.end("main", kctlmsg.MirrorCutover, "")
-	standby.change("main", kctlmsg.MirrorDelete) // the origins outlive the mirror
+	standby.change("main", kctlmsg.MirrorDelete) // the topics' origins remain after the mirror is deleted
 	standby.deleteTopic("deleted")
 	standby.deleteTopic("replaced")
 	standby.CreateTopic("replaced", 1)

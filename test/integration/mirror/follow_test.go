@@ -73,10 +73,10 @@ func (s *site) awaitFailure(topic, reason string) kctlmsg.MirrorPartition {
 	})
 }
 
-// recoverOne recovers the one failed partition, and returns what it loses.
+// recoverOne recovers the only failed partition, and returns what it loses.
 func (s *site) recoverOne() (loss kctlmsg.MirrorLoss) {
 	s.T.Helper()
-	s.Eventually(func() error { // it is refused while a leader is changing
+	s.Eventually(func() error { // the request is rejected during a leader change
 		reply, err := kctlmsg.ChangeMirror.Call(s.Ctx(), s.Client,
 			kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorRecover})
 		if err = cmp.Or(err, reply.Err()); err != nil || len(reply.Losses) != 1 {
@@ -106,7 +106,7 @@ func (s *site) createOnBrokers(topic string, replicas [][]int32, configs ...stri
 	s.awaitKnown(topic, true)
 }
 
-// awaitKnown waits until every broker has a topic, or none.
+// awaitKnown waits until every broker knows a topic, or until none does.
 func (s *site) awaitKnown(topic string, known bool) {
 	s.T.Helper()
 	for _, b := range s.Client.SeedBrokers() {
@@ -185,7 +185,7 @@ func TestPendingLogStartSurvivesALeaderChange(t *testing.T) {
 	local.takeDown(before.Partitions[0].Leader)
 	source.Produce("t", 0, "d")
 	local.awaitEnd("old", "t", 0, 4)
-	// The new leader counts the unexpired offsets again, and does not hold up the copy for that.
+	// The new leader counts the unexpired offsets again, and does not delay mirroring for that.
 	local.await("old", fmt.Sprintf("%+v to be pending", before.Pending), func(m kctlmsg.Mirror) bool {
 		return slices.Equal(topicOf(m, "t").Pending, before.Pending)
 	})
@@ -240,7 +240,7 @@ func TestUncleanElectionAtTheSourceFailsTheMirrorUntilRecover(t *testing.T) {
 	local.create("old", source)
 	local.awaitEnd("old", "t", 0, 3)
 	source.takeDown(4)
-	source.Produce("t", 1, "other") // a partition without a leader holds up no other
+	source.Produce("t", 1, "other") // a leaderless partition blocks no other
 	local.awaitEnd("old", "t", 1, 1)
 	startFifth()
 	source.Produce("t", 0, "x", "y", "z")

@@ -110,7 +110,7 @@ func TestDeletionsOfEveryGroupTypeAreMirrored(t *testing.T) {
 	here.pollValues(reader, 4)
 	reader.Close()
 	here.awaitNoMembers("read here")
-	here.awaitGroupRound(old, "t") // a round records the groups that it has copied at its end
+	here.awaitGroupRound(old, "t") // a round records the groups that it has mirrored when it ends
 
 	for _, group := range []string{"read here", "a", "b", "c", "reused", "queue"} {
 		old.deleteGroup(group)
@@ -141,7 +141,7 @@ func TestFailbackMirrorsTheGroupsOfTheLiveSite(t *testing.T) {
 	main.setIsolation("deleted queue", "read_committed")
 	standby.create("main", main)
 	standby.awaitEnd("main", "t", 0, 10)
-	standby.awaitShareStart("queue", "t", 9) // the first share group can take more rounds than the witness
+	standby.awaitShareStart("queue", "t", 9) // the first share group can take more rounds than the probe group
 	standby.awaitShareStart("deleted queue", "t", 9)
 	standby.awaitGroupRound(main, "t")
 	standby.change("main", kctlmsg.MirrorFailover)
@@ -160,7 +160,7 @@ func TestFailbackMirrorsTheGroupsOfTheLiveSite(t *testing.T) {
 	main.create("standby", standby)
 	main.await("standby", "the failure", func(m kctlmsg.Mirror) bool { return m.State == kctlmsg.StateFailed })
 	main.change("standby", kctlmsg.MirrorRecover)
-	main.wantCommittedOffset("never copied", "t", 10) // a failover may follow at once
+	main.wantCommittedOffset("never copied", "t", 10) // a failover may follow immediately
 	main.change("standby", kctlmsg.MirrorCutover)
 	m := main.awaitState("standby", kctlmsg.StateStopped)
 	main.wantCommittedOffset("app", "t", 12)

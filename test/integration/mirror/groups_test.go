@@ -64,9 +64,9 @@ func (s *site) wantCommittedOffset(group, topic string, want int64) {
 	}
 }
 
-// awaitGroupRound returns once a whole round has seen what happened at the source before. The round
-// that copies the first commit may have read other groups earlier, and the last one may still
-// write.
+// awaitGroupRound returns once a complete round of group mirroring has seen all earlier changes at
+// the source. The round that mirrors the first commit may have read other groups earlier, and the
+// last round may still be writing.
 func (s *site) awaitGroupRound(from *site, topic string) {
 	s.T.Helper()
 	for at := int64(1); at <= 3; at++ {
@@ -75,7 +75,8 @@ func (s *site) awaitGroupRound(from *site, topic string) {
 	}
 }
 
-// member joins a group and reads n records, whose values it returns. It commits only when told to.
+// member joins a group and reads n records, whose values it returns. It does not commit
+// automatically.
 func (s *site) member(group, topic string, n int, opts ...kgo.Opt) (c *kgo.Client, values string) {
 	s.T.Helper()
 	c = s.NewClient(append(opts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit())...)
@@ -131,7 +132,7 @@ func TestGroupOffsetsAreMirroredExceptForLocalConsumers(t *testing.T) {
 	old.Produce("t", 0, "x", "y", "z")
 	here.awaitCommittedOffset("ahead", "t", 12)
 
-	// A paused mirror sees nothing, and new settings make it forget what it has seen.
+	// A paused mirror sees no changes, and new settings clear its record of what it has seen.
 	here.change("old", kctlmsg.MirrorPause)
 	old.commitAt("a", "t", 1)
 	here.Must(here.try(kctlmsg.ChangeMirrorRequest{
@@ -154,7 +155,7 @@ func TestGroupOffsetsAreMirroredExceptForLocalConsumers(t *testing.T) {
 	here.wantCommittedOffset("moved", "t", 8)
 	here.await("old", "a note", func(m kctlmsg.Mirror) bool { return notesMention(m.Skipped, "moved", "stays at offset 8") })
 
-	old.commitAt("b", "t", 6) // the last copy must bring it
+	old.commitAt("b", "t", 6) // the final round must mirror it
 	here.change("old", kctlmsg.MirrorCutover, "t")
 	here.await("old", "the advice", func(m kctlmsg.Mirror) bool { return notesMention(m.Waiting, "moved", "start them") })
 	here.member("moved", "t", 1)

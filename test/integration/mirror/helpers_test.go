@@ -1,4 +1,4 @@
-// Package mirror_test runs whole mirrors between brokers in this process, with Karst as the source.
+// Package mirror_test tests mirroring between in-process clusters, with Karst as the source.
 package mirror_test
 
 import (
@@ -13,7 +13,8 @@ import (
 // site is a cluster with a client. Its methods fail the test on any error.
 type site struct{ testcluster.Cluster }
 
-// startSite starts n brokers whose mirrors poll often. The caller's options come last, and win.
+// startSite starts n brokers whose mirrors poll often. The caller's options override these
+// settings.
 func startSite(t *testing.T, n int, opts ...testcluster.Option) *site {
 	t.Helper()
 	often := testcluster.Set("mirror.metadata.refresh.interval.ms=200")
@@ -23,7 +24,7 @@ func startSite(t *testing.T, n int, opts ...testcluster.Option) *site {
 // address is the value of bootstrap.servers for a mirror of this site.
 func (s *site) address() string { return strings.Join(s.Addresses(), ",") }
 
-// tryCreate asks for a mirror of a source. Settings are "name=value".
+// tryCreate requests a mirror of a source. Settings are "name=value".
 func (s *site) tryCreate(name string, from *site, dryRun bool, pairs ...string) kctlmsg.MirrorPlan {
 	s.T.Helper()
 	pairs = append([]string{"bootstrap.servers=" + from.address()}, pairs...)
@@ -40,7 +41,7 @@ func (s *site) create(name string, from *site, pairs ...string) kctlmsg.MirrorPl
 	return plan
 }
 
-// try sends a change, whose answer may be a refusal.
+// try sends a change and returns the response, which may be a rejection.
 func (s *site) try(q kctlmsg.ChangeMirrorRequest) kctlmsg.ChangeMirrorResponse {
 	s.T.Helper()
 	reply, err := kctlmsg.ChangeMirror.Call(s.Ctx(), s.Client, q)
@@ -82,7 +83,7 @@ func (s *site) awaitState(name, state string) kctlmsg.Mirror {
 	return s.await(name, state, func(m kctlmsg.Mirror) bool { return m.State == state })
 }
 
-// awaitEnd waits until a copy's high watermark is end, and its leader knows that it has no lag.
+// awaitEnd waits until a mirror partition's high watermark is end, and its leader reports no lag.
 func (s *site) awaitEnd(name, topic string, partition int32, end int64) kctlmsg.Mirror {
 	s.T.Helper()
 	return s.await(name, fmt.Sprintf("%s-%d to end at %d", topic, partition, end), func(m kctlmsg.Mirror) bool {
@@ -91,7 +92,7 @@ func (s *site) awaitEnd(name, topic string, partition int32, end int64) kctlmsg.
 	})
 }
 
-// topicOf returns the zero value if the mirror lacks the topic.
+// topicOf returns the zero value if the mirror does not have the topic.
 func topicOf(m kctlmsg.Mirror, name string) kctlmsg.MirrorTopic {
 	for _, t := range m.Topics {
 		if t.Name == name {

@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// awaitPages waits until the answers of all brokers to a GET, joined, have some texts.
+// awaitPages waits until the concatenated responses of all brokers to a GET request contain the
+// texts.
 func (s *site) awaitPages(path string, texts ...string) (all string) {
 	s.T.Helper()
 	s.Eventually(func() error {
@@ -23,7 +24,7 @@ func (s *site) awaitPages(path string, texts ...string) (all string) {
 			if err != nil {
 				return err
 			}
-			body, _ := io.ReadAll(resp.Body) // a part lacks the texts
+			body, _ := io.ReadAll(resp.Body) // a partial body fails the check
 			_ = resp.Body.Close()
 			all += string(body)
 		}

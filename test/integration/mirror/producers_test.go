@@ -18,8 +18,8 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// freshMetadata asks a broker about a topic, past the client's cache. Its first partition has a
-// leader.
+// freshMetadata requests a topic's metadata from a broker, bypassing the client's cache. The
+// topic's first partition has a leader.
 func (s *site) freshMetadata(topic string) (t kmsg.MetadataResponseTopic) {
 	s.T.Helper()
 	ctx := s.Ctx()
@@ -52,7 +52,8 @@ func (s *site) producerIDFrom(broker int) (id int64) {
 	return id
 }
 
-// produceFirstAs writes the first batch of an idempotent producer, and retries as that would.
+// produceFirstAs writes the first batch of an idempotent producer, and retries as such a producer
+// would.
 func (s *site) produceFirstAs(id int64, topic, value string) {
 	s.T.Helper()
 	w := batch.NewBuilder(batch.BuilderOptions{HasProducer: true, ProducerID: id})
@@ -73,7 +74,8 @@ func (s *site) produceFirstAs(id int64, topic, value string) {
 	})
 }
 
-// recordsFrom reads n records of a topic's first partition. A refused position fails the test.
+// recordsFrom reads n records of a topic's first partition. It fails the test if the broker rejects
+// the position.
 func (s *site) recordsFrom(topic string, from kgo.Offset, n int) (got []*kgo.Record) {
 	s.T.Helper()
 	c := s.NewClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: from}}),
@@ -138,8 +140,8 @@ func TestLocalProducersWithTheSourcesProducerIDsLoseNothing(t *testing.T) {
 	}
 }
 
-// TestMirrorOfAMirrorFollowsItsEpochs: the failover in the middle lifts the source's epoch far
-// above that of the last copy, while that is following.
+// Three clusters form a chain of mirrors. A failover in the middle cluster raises its leader epoch
+// far above that of the last cluster, which is mirroring it at the time.
 func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 	t.Parallel()
 	first, middle, last := startSite(t, 1, testcluster.Topic("orders", 1)), startSite(t, 1), startSite(t, 1)
@@ -167,7 +169,7 @@ func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 	if epoch := copied[3].LeaderEpoch; epoch < source.LeaderEpoch+10_000 {
 		t.Errorf("a local record has epoch %d, and the source is at %d", epoch, source.LeaderEpoch)
 	}
-	for i, r := range middle.recordsFrom("orders", start, 3) { // a consumer that moves over after each
+	for i, r := range middle.recordsFrom("orders", start, 3) { // a consumer that switches clusters after each record
 		if copied[i].LeaderEpoch != r.LeaderEpoch || copied[i].Offset != r.Offset {
 			t.Errorf("offset %d has epoch %d, and %d at the source", r.Offset, copied[i].LeaderEpoch, r.LeaderEpoch)
 		}

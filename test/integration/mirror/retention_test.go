@@ -23,8 +23,8 @@ func (s *site) awaitStarts(topic string, start int64) {
 	})
 }
 
-// Each replica applies retention by itself. Whoever waits for the followers' log starts must learn
-// of that, although no record follows.
+// Each replica applies retention independently. A request that waits for the followers' log start
+// offsets must see the change, although no further record is written.
 func TestLogStartsThatRetentionHasRaisedAreReported(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startSite(t, 1, testcluster.Topic("brief", expiringPartitions, "retention.ms=4000"), testcluster.Topic("held", 1))

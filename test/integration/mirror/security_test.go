@@ -31,10 +31,10 @@ const (
 	authorizer     = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 )
 
-// securedSource has TLS with client certificates, SASL and ACLs. Its client is a super user.
+// securedSource has mutual TLS, SASL and ACLs. Its client is a super user.
 type securedSource struct {
 	*site
-	auth clientauth.Settings // of the user "mirror", who has no rights yet
+	auth clientauth.Settings // of the user "mirror", who has no permissions yet
 }
 
 func startSecuredSource(t *testing.T) securedSource {
@@ -135,7 +135,8 @@ func TestMirrorOfASecuredSource(t *testing.T) {
 	old.setQuota(kadm.AlterClientQuotaOp{Value: 1000})
 	here.grant(allowing("bob", kadm.OpRead).Topics("t"))
 
-	// With rights on the topic alone the records come, and the rest is named as missing.
+	// With permissions only on the topic, the records are mirrored, and the other permissions are
+	// reported as missing.
 	missing := fmt.Sprint(here.create("old", old.site, old.authPairs()...).MissingPermissions)
 	for _, want := range []string{"Describe on group *", "ACLs are not copied", "Quotas are not copied, because they cannot be read"} {
 		if !strings.Contains(missing, want) {
@@ -170,7 +171,8 @@ func TestMirrorOfASecuredSource(t *testing.T) {
 	})
 
 	old.revoke(onCluster) // a source that reveals nothing revokes nothing
-	// It refuses ACLs, quotas and users, the list of configured groups, and app's settings.
+	// The source denies access to ACLs, quotas and users, the list of configured groups, and app's
+	// settings.
 	here.await("old", "the refusals", func(m kctlmsg.Mirror) bool { return len(m.MissingPermissions) == 5 })
 	here.awaitAccess("alice", "bob", "mirror", "1000")
 	old.revoke(allowing("bob", kadm.OpRead).Topics("t"))
@@ -194,7 +196,7 @@ func TestMirrorOfASecuredSource(t *testing.T) {
 	here.awaitAccess("bob", "mirror")
 }
 
-// logBuffer keeps what a broker logs.
+// logBuffer collects a broker's log output.
 type logBuffer struct {
 	mu   sync.Mutex
 	text []byte
@@ -243,7 +245,8 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 	}
 	here.Brokers[0].Stop()
 
-	// With another key the mirror says why it waits, and goes on once it has the secrets again.
+	// With a different key, the mirror reports why it is waiting, and resumes once it has the
+	// secrets again.
 	here = start(strings.ToUpper(mirrorKey))
 	show(here.await("old", "the key", func(m kctlmsg.Mirror) bool {
 		return strings.Contains(m.SourceError, "karst.mirror.key")

@@ -29,8 +29,8 @@ func (s *site) awaitSetting(topic, name, want string) {
 	})
 }
 
-// awaitRetention returns when retention has run on every log that exists now. It shows that by two
-// local topics, one after the other, whose old records go.
+// awaitRetention returns when retention has run on every log that exists now. It detects that by
+// waiting for the old records of two local topics to be deleted, one topic after the other.
 func (s *site) awaitRetention() {
 	s.T.Helper()
 	for i := range 2 {

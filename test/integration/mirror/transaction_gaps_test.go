@@ -51,7 +51,7 @@ func TestOffsetGapsFromTransactionsCauseNoRereads(t *testing.T) {
 			}
 			transact(records, recordBytes)
 			local.create("old", source, "bootstrap.servers="+proxy.Addr)
-			wantReads("the first copy", 1+1.5*rereads) // the gap that raises a suspicion is fetched twice
+			wantReads("the first copy", 1+1.5*rereads) // a suspicious gap is fetched twice
 			for range 9 {
 				transact(3, 10)
 				catchUp()

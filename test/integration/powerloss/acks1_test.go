@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// A single Kafka broker shows a record as soon as it has acknowledged it with acks=1.
+// A single Kafka broker makes a record visible as soon as it has acknowledged it with acks=1.
 func TestAcks1WriteIsVisibleToTheNextRequest(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(*testCluster) int64{

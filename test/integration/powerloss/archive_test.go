@@ -20,8 +20,8 @@ var (
 	backingUp = []string{"karst.backup=true"}
 )
 
-// withStore returns the settings of a store that outlives every machine, and gets each record at
-// once.
+// withStore returns the settings of an object store that survives the loss of every machine, and to
+// which each record is uploaded immediately.
 func withStore(t *testing.T) []string {
 	return []string{
 		"karst.store=file://" + t.TempDir(), "karst.store.upload.interval.ms=20", "karst.backup.interval.ms=0",
@@ -29,8 +29,8 @@ func withStore(t *testing.T) []string {
 	}
 }
 
-// awaitArchived waits until the store has a topic up to end. If it is tiered, its leader has no
-// more.
+// awaitArchived waits until the store has a topic's records up to end. If the topic is tiered, it
+// also waits until the leader has deleted them locally.
 func (s *testCluster) awaitArchived(topic string, end int64, tiered bool) {
 	s.Helper()
 	cl := s.NewClient(kgo.RequestRetries(0))
@@ -52,7 +52,7 @@ func (s *testCluster) leadPreferred(topic string) *testcluster.Broker {
 	admin, partition := s.admin(), kadm.TopicsSet{topic: {0: {}}}
 	req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}
 	var p kmsg.MetadataResponseTopicPartition
-	for _, b := range s.NewClient().SeedBrokers() { // a broker that is behind may name an earlier leader
+	for _, b := range s.NewClient().SeedBrokers() { // a broker with stale metadata may return an earlier leader
 		testkit.Eventually(s, "the first replica of "+topic+" leads", func() bool {
 			_, _ = admin.ElectLeaders(s.Ctx(), kadm.ElectPreferredReplica, partition) // fails until it is in sync
 			resp, err := req.RequestWith(s.Ctx(), b)
@@ -66,9 +66,9 @@ func (s *testCluster) leadPreferred(topic string) *testcluster.Broker {
 	return s.Brokers[p.Leader-1]
 }
 
-// No log is synced in the background, and no checkpoint is written. A transaction is open in the
-// archive while the power is cut, and another one while a replica returns from below the local
-// start.
+// No log is synced in the background, and no checkpoint is written. One transaction is open in the
+// archive during the power loss, and another while a replica catches up from below the local log
+// start offset.
 func TestLogStartOfATieredTopicDoesNotJump(t *testing.T) {
 	testkit.SlowParallel(t)
 	run := func(s *testCluster) {
@@ -80,7 +80,7 @@ func TestLogStartOfATieredTopicDoesNotJump(t *testing.T) {
 		s.awaitArchived(x.name, 2, true)
 		s.powerCycle()
 		x.end(abort)
-		x.write("aborted too") // before the cut: its client would stay with a dead coordinator
+		x.write("aborted too") // before the power loss: its client would stay with a dead coordinator
 		var absent []*testcluster.Broker
 		if len(s.Brokers) > 1 {
 			absent = append(absent, s.leadPreferred(x.name))
@@ -125,7 +125,7 @@ func (s *testCluster) createOn(topic string, replicas []int32, pairs ...string) 
 	s.want(resp.Topics[0].ErrorCode, "0")
 }
 
-// Broker 3 misses records and is elected all the same. Broker 2 returns with records that only it
+// Broker 3 is missing records and is elected anyway. Broker 2 returns with records that only it
 // has, and later with an empty disk.
 func TestEmptyLeaderLosesNothingThatIsArchived(t *testing.T) {
 	testkit.SlowParallel(t)

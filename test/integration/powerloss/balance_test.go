@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// This test cuts no power. It stands here because each of these brokers has a disk of its own.
+// This test involves no power loss. It is in this package because each of these brokers has its own
+// disk.
 func TestAutoBalanceRelievesAFullDisk(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newCluster(t, 3, "karst.balance=auto", "karst.balance.interval.ms=3600000", "karst.balance.throttle.bytes=1024",

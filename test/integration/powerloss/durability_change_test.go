@@ -82,7 +82,8 @@ func TestBrokerLeadsAfterAPowerLossOnlyIfItsRecordsWereSynced(t *testing.T) {
 	}
 }
 
-// A follower with cache syncs only in the background, which these brokers never do by themselves.
+// A follower with durability=cache syncs only in the background, and background syncs are disabled
+// on these brokers.
 func TestFollowerInCacheModeSyncsForALeaderInFsyncMode(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newCluster(t, 3)

@@ -37,7 +37,7 @@ func (s *testCluster) bothOrders(f func(x *transactor)) (all []*transactor) {
 	return all
 }
 
-// The last marker in __consumer_offsets is lost in each cut, and written again.
+// The last marker in __consumer_offsets is lost in each power loss, and written again.
 func TestOffsetsAreAsDurableAsTheRecordsOfTheirTransaction(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {
@@ -52,7 +52,7 @@ func TestOffsetsAreAsDurableAsTheRecordsOfTheirTransaction(t *testing.T) {
 	}, allCached)
 }
 
-// The producer outlives the cut, and does not know that its offsets are gone.
+// The producer survives the power loss, and does not know that its offsets are gone.
 func TestTransactionThatLostItsOffsetsIsNotCommitted(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {
@@ -60,7 +60,7 @@ func TestTransactionThatLostItsOffsetsIsNotCommitted(t *testing.T) {
 		late.sendOffset(late.name, 5)
 		all := append(s.bothOrders(func(*transactor) {}), late)
 		s.powerCycle()
-		for _, m := range s.Brokers { // a clean restart must not make a broker forget the cut
+		for _, m := range s.Brokers { // a clean restart must not make a broker forget the power loss
 			m.Restart()
 		}
 		late.write("a") // only now it has a synced partition
@@ -138,7 +138,8 @@ func TestTransactionalCopierNeitherDuplicatesNorLosesRecords(t *testing.T) {
 				records[i] = kgo.StringRecord(want[len(want)-1])
 			}
 			s.Must(s.NewClient(kgo.DefaultProduceTopic("in")).ProduceSync(s.Ctx(), records...).FirstErr())
-			// Odd rounds keep the copier, which is then cut off at any step of a transaction.
+			// Odd rounds keep the copier running, so that the power loss interrupts it at any step
+			// of a transaction.
 			if round%2 == 0 {
 				stop()
 				copiers.Wait()
@@ -159,8 +160,8 @@ func TestTransactionalCopierNeitherDuplicatesNorLosesRecords(t *testing.T) {
 	}, allCached)
 }
 
-// copy copies from "in" to "out" until ctx ends, and starts anew after an error. It keeps the
-// offset of its last committed record in copied.
+// copy copies from "in" to "out" until ctx ends, and restarts after an error. It stores the offset
+// of its last committed record in copied.
 func (s *testCluster) copy(ctx context.Context, copied *atomic.Int64) {
 	for ctx.Err() == nil {
 		session, err := kgo.NewGroupTransactSession(s.ClientOptions(

@@ -1,9 +1,10 @@
-// Package powerloss cuts the power of whole brokers, to find state that is synced while something
-// that it depends on is not.
+// Package powerloss simulates the power loss of whole in-process brokers, to find state that is
+// synced while something that it depends on is not.
 //
-// The logs lie on a disk in memory, and the metadata log, which is always synced, on the real one.
-// No log is flushed in the background. A test decides what survives: a topic with
-// karst.durability=fsync keeps everything, any other only what the broker had a reason to sync.
+// The partition logs are on an in-memory disk, and the metadata log, which is always synced, is on
+// the real one. No log is flushed in the background. A test decides what survives: a topic with
+// karst.durability=fsync keeps everything, and any other topic keeps only what the broker had a
+// reason to sync.
 package powerloss
 
 import (
@@ -32,7 +33,8 @@ type testCluster struct {
 	*testing.T
 	testcluster.Cluster
 	reads int
-	// mayLose is set once a topic is not synced. Until then no cut may take a committed record.
+	// mayLose is set once a topic is not synced. Until then, a power loss must not lose a committed
+	// record.
 	mayLose atomic.Bool
 }
 
@@ -73,7 +75,8 @@ func (s *testCluster) start() {
 	s.AwaitBrokers()
 }
 
-// brokerLog passes the brokers' lines to the test, and fails it on a loss that no cut explains.
+// brokerLog forwards the brokers' log lines to the test, and fails it if they report a data loss
+// that no power loss explains.
 type brokerLog struct{ *testCluster }
 
 func (l brokerLog) Write(line []byte) (int, error) {
@@ -83,7 +86,7 @@ func (l brokerLog) Write(line []byte) (int, error) {
 	return l.Output().Write(line)
 }
 
-// cutPower takes the power from some machines at once.
+// cutPower cuts the power of the given machines simultaneously.
 func (s *testCluster) cutPower(brokers ...*testcluster.Broker) {
 	s.Kill(brokers...)
 	for _, b := range brokers {
@@ -114,7 +117,8 @@ func (s *testCluster) setDurability(topic, durability string) {
 	s.AlterConfigs(topic, s.durability(durability))
 }
 
-// durability returns that setting for a topic, and notes whether a cut may now take records.
+// durability returns the durability setting for a topic, and records whether a power loss may now
+// lose records.
 func (s *testCluster) durability(value string) string {
 	if value == unsynced {
 		s.mayLose.Store(true)
@@ -143,7 +147,8 @@ func (s *testCluster) poll(cl *kgo.Client, last string) (records []*kgo.Record) 
 	return records
 }
 
-// read returns the values of a topic. It writes a record of its own to know the end, and leaves those out.
+// read returns the values of a topic. It writes a sentinel record to find the end, and omits
+// sentinel records from the result.
 func (s *testCluster) read(topic string, opts ...kgo.Opt) []string {
 	s.Helper()
 	s.reads++

@@ -42,7 +42,7 @@ func (s *testCluster) allSynced() bool {
 	return s.countZero("karst_storage_unsynced_age_seconds") == len(s.Brokers)
 }
 
-// startJournals writes to the topic first until all brokers use their journals.
+// startJournals writes to the topic "first" until all brokers use their journals.
 func (s *testCluster) startJournals() {
 	cl := s.NewClient()
 	testkit.Eventually(s, "all brokers use their journals", func() bool {
@@ -51,9 +51,9 @@ func (s *testCluster) startJournals() {
 	})
 }
 
-// A thousand slow partitions lose nothing that only the journal has synced, in two power cuts. With
-// fsync that is all that was acknowledged, and with cache all that is older than the flush
-// interval.
+// A thousand low-traffic partitions go through two power losses, and lose nothing that only the
+// journal has synced. With fsync that is everything acknowledged, and with cache everything older
+// than the flush interval.
 func TestLowTrafficPartitionsSurvivePowerLoss(t *testing.T) {
 	testkit.Slow(t)
 	for _, durability := range []string{synced, unsynced} {

@@ -32,8 +32,9 @@ func (s *testCluster) awaitEnd(topic string, end int64) {
 	})
 }
 
-// A copy that loses records in a power cut fetches them again. Once it has ended, it cannot: so a
-// topic opens only when the copied records, the abort markers and the offsets of groups are synced.
+// A mirror that loses records in a power loss fetches them again. It cannot do so once it has
+// ended, so a topic becomes writable only when the mirrored records, the abort markers and the
+// group offsets are synced.
 func TestMirroredDataSurvivesPowerLoss(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {

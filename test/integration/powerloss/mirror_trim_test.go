@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Nothing trims the copy again after the cut-over, so every replica must have saved the log start.
+// Nothing trims the mirror topic again after the cutover, so every replica must have persisted the
+// log start offset.
 func TestTrimAtCutoverSurvivesPowerLoss(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {

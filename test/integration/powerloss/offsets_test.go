@@ -30,7 +30,7 @@ func (s *testCluster) committed(group, topic string) int64 {
 	return -1
 }
 
-// The commit is synced and the records below it are not. New records take their offsets.
+// The offset commit is synced and the records below it are not. New records reuse their offsets.
 func TestGroupReadsTheRecordsAtReusedOffsets(t *testing.T) {
 	onEachSize(t, func(s *testCluster) {
 		s.create("some-lost", unsynced, "flush.messages=2")
@@ -62,7 +62,8 @@ func TestOffsetsOfADeletedTopicStayDeleted(t *testing.T) {
 	onEachSize(t, func(s *testCluster) {
 		s.create("orders", unsynced)
 		s.commit("new", "orders", 5, -1)
-		// Versions 2 to 4 can ask for a retention of their own. That record has no room for the topic's id.
+		// Versions 2 to 4 can request their own retention. The record format for that has no field
+		// for the topic id.
 		old := &kmsg.OffsetCommitRequest{Group: "old", Generation: -1, RetentionTimeMillis: 1 << 30}
 		old.Topics = []kmsg.OffsetCommitRequestTopic{
 			{Topic: "orders", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 5}}},

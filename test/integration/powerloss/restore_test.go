@@ -20,7 +20,7 @@ func (s *testCluster) archives() *archiveops.Client {
 	return &archiveops.Client{Client: s.mirrors().Client}
 }
 
-// blockLastDataObject makes the reads of a topic's last piece fail in a way that may pass.
+// blockLastDataObject makes reads of a topic's last data object fail with a retriable error.
 func (s *testCluster) blockLastDataObject(store, topic string) (unblock func()) {
 	topics, err := s.admin().ListTopics(s.Ctx(), topic)
 	s.Must(err)
@@ -32,10 +32,11 @@ func (s *testCluster) blockLastDataObject(store, topic string) (unblock func()) 
 	return func() { s.Must(os.Rename(hiddenPath, last)) }
 }
 
-// The first cut takes records that were copied, and the restore copies them again. After it is
-// done it cannot: so it opens the topics only when records, markers and offsets are synced.
+// A power loss of all brokers during or just after a restore loses none of the restored data.
 //
-// A power cut of all brokers during or just after a restore loses nothing of it.
+// The first power loss drops records that were already ingested, and the restore ingests them
+// again. It cannot do so after it has finished, so it makes the topics writable only when records,
+// markers and offsets are synced.
 func TestRestoreSurvivesPowerLoss(t *testing.T) {
 	testkit.SlowParallel(t)
 	for _, n := range []int{1, 3} {

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// registry returns the first answer to a call that is no failure of the registry.
+// registry retries a call, and returns the first response that is not a failure of the registry.
 func (s *testCluster) registry(method, uri, body string) (respBody string) {
 	cl := s.NewClient()
 	defer cl.Close()
@@ -21,8 +21,8 @@ func (s *testCluster) registry(method, uri, body string) (respBody string) {
 	return respBody
 }
 
-// Clients cache an id as soon as they have it, so it must not go to another schema after a power
-// cut, whatever the brokers' default is.
+// Clients cache a schema id as soon as they receive it, so the id must not be assigned to another
+// schema after a power loss, whatever the brokers' default durability is.
 func TestAcknowledgedSchemasSurvivePowerLoss(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {

@@ -40,7 +40,8 @@ func (s *testCluster) shareStart(group string) (start int64) {
 	return start
 }
 
-// reject has a share group give up the record "bad", whose letter goes to an unsynced topic.
+// reject has a share group reject the record "bad", whose dead-letter record goes to an unsynced
+// topic.
 func (s *testCluster) reject() {
 	s.Helper()
 	s.configureGroup("workers", "share.auto.offset.reset", "earliest",
@@ -55,7 +56,8 @@ func (s *testCluster) reject() {
 	worker.Close()
 }
 
-// The share state, which says that the record is done, is synced. Its letter must be as well.
+// The share state that marks the record as done is synced, so its dead-letter record must be synced
+// too.
 func TestDeadLetterRecordIsAsDurableAsTheShareState(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {
@@ -65,7 +67,8 @@ func TestDeadLetterRecordIsAsDurableAsTheShareState(t *testing.T) {
 	})
 }
 
-// The letter's leader loses its power first and leaves the ISR, so its disk does not count.
+// The leader of the dead-letter topic loses power first and leaves the ISR, so its disk does not
+// count.
 func TestDeadLetterRecordSurvivesTheLossOfItsLeader(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newCluster(t, 3)
@@ -84,8 +87,9 @@ func TestDeadLetterRecordSurvivesTheLossOfItsLeader(t *testing.T) {
 	s.want(s.read("dlq.jobs"), "[bad]")
 }
 
-// The group, which says that its state exists, is synced. So is the record that follows the
-// group's first fetch. The state must be as well, and with it the place where the group began.
+// The group record, which indicates that the share state exists, is synced. So is the record that
+// follows the group's first fetch. The share state must be synced too, including the offset at
+// which the group started.
 func TestShareGroupKeepsItsInitialStartOffset(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {

@@ -20,8 +20,9 @@ import (
 
 const commit, abort = true, false
 
-// transactor is a producer that outlives power cuts. Its name is its transactional id, its topic and
-// its group. Without bumps it keeps its epoch from one transaction to the next, as librdkafka does.
+// transactor is a transactional producer that survives power losses. Its name is its transactional
+// id, its topic and its group. Without bumpsEpoch it keeps its epoch from one transaction to the
+// next, as librdkafka does.
 type transactor struct {
 	*testCluster
 	name       string
@@ -82,7 +83,7 @@ func (x *transactor) init() {
 	})
 }
 
-// add puts the topic into the transaction. With bumps, the first write does that.
+// add adds the topic to the transaction. With bumpsEpoch, the first write does that.
 func (x *transactor) add() {
 	x.Helper()
 	if x.bumpsEpoch {
@@ -148,7 +149,7 @@ func (x *transactor) sendOffset(topic string, offset int64) {
 	})
 }
 
-// commitError returns the error that ends the retries of a commit.
+// commitError returns the non-retriable error with which a commit fails.
 func (x *transactor) commitError() (finalErr error) {
 	x.Helper()
 	req := &kmsg.EndTxnRequest{TransactionalID: x.name, ProducerID: x.id, ProducerEpoch: x.epoch, Commit: true}
@@ -183,10 +184,10 @@ func (x *transactor) end(outcome bool) {
 	})
 }
 
-// loseFromHere has the next power cut take all that is written to the topic from now on.
+// loseFromHere makes the next power loss drop everything that is written to the topic from now on.
 func (x *transactor) loseFromHere() { x.setDurability(x.name, unsynced) }
 
-// wantCommitted checks what a read_committed consumer gets. No transaction may hold it back.
+// wantCommitted checks what a read_committed consumer gets. No open transaction may block it.
 func (x *transactor) wantCommitted(want string) {
 	x.Helper()
 	if got := fmt.Sprint(x.read(x.name, kgo.FetchIsolationLevel(kgo.ReadCommitted()))); got != want {
@@ -214,7 +215,8 @@ func (x *transactor) wantOffset(topic string, want int64) {
 	}
 }
 
-// Nobody returns to write. The markers that are written after the first cut are lost in a second.
+// No producer writes again. The markers that are written after the first power loss are lost in a
+// second one.
 func TestLostMarkersAreWrittenAgain(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {
@@ -240,7 +242,8 @@ func TestLostMarkersAreWrittenAgain(t *testing.T) {
 func TestNextTransactionDoesNotDecideTheLostOne(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {
-		// The cut falls inside the second of three transactions of one epoch. The fourth has begun.
+		// The power loss hits inside the second of three transactions of one epoch. The fourth has
+		// begun.
 		middle := s.transactor("middle", false)
 		middle.write("committed")
 		middle.end(commit)
@@ -265,7 +268,8 @@ func TestNextTransactionDoesNotDecideTheLostOne(t *testing.T) {
 		empty.end(commit)
 		empty.add()
 
-		// The first transaction is lost whole, and its decision must not end the second.
+		// The first transaction is lost entirely, and its outcome must not be applied to the
+		// second.
 		whole := s.transactor("whole", false)
 		whole.loseFromHere()
 		whole.write("lost")
@@ -313,7 +317,8 @@ func TestTransactionalOffsetsKeepTheirOutcome(t *testing.T) {
 	})
 }
 
-// An id expires only after its decisions were released, which takes a sync on every replica.
+// A transactional id expires only after its outcomes have been released, which requires a sync on
+// every replica.
 func TestTransactionOutcomesAreReleasedOnceSynced(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *testCluster) {

@@ -1,4 +1,4 @@
-// Package schemas_test runs the schema registry and the HTTP API on whole brokers in this process.
+// Package schemas_test tests the schema registry and the HTTP API on an in-process cluster.
 package schemas_test
 
 import (
@@ -24,15 +24,15 @@ type testCluster struct {
 	via int // the index in Brokers of the broker that gets the registry's calls
 }
 
-// startCluster starts n brokers, and waits until each serves the registry. The caller's options come
-// last, and win.
+// startCluster starts n brokers, and waits until each serves the registry. The caller's options
+// override the defaults.
 func startCluster(t *testing.T, n int, opts ...testcluster.Option) *testCluster {
 	t.Helper()
 	return start(t, n, nil, opts...)
 }
 
-// startSecuredCluster is startCluster with an authorizer and PLAIN. A password is the user's name. The
-// site's client is that of the super user root; see as.
+// startSecuredCluster is like startCluster, with an authorizer and SASL/PLAIN. Each password is the
+// user's name. The cluster's client is the super user root; the method as selects another user.
 func startSecuredCluster(t *testing.T, n int, users []string, opts ...testcluster.Option) *testCluster {
 	t.Helper()
 	jaas := `org.apache.kafka.common.security.plain.PlainLoginModule required user_root="root"`
@@ -62,14 +62,14 @@ func start(t *testing.T, n int, auth []kgo.Opt, opts ...testcluster.Option) *tes
 	return s
 }
 
-// with returns the site for a subtest.
+// with returns the cluster for use in a subtest.
 func (s *testCluster) with(t *testing.T) *testCluster {
 	sub := *s
 	sub.T = t
 	return &sub
 }
 
-// as returns a guarded site for another user.
+// as returns a secured cluster with a client of another user.
 func (s *testCluster) as(user string) *testCluster {
 	other := *s
 	other.AuthOptions = authOptions(user)
@@ -77,7 +77,7 @@ func (s *testCluster) as(user string) *testCluster {
 	return &other
 }
 
-// at returns the site whose calls of the registry go to the broker with an index in Brokers.
+// at returns the cluster with its registry calls directed to the broker with an index in Brokers.
 func (s *testCluster) at(place int) *testCluster {
 	other := *s
 	other.via = place
@@ -85,7 +85,7 @@ func (s *testCluster) at(place int) *testCluster {
 }
 
 // grant allows a user operations on a topic, or on the cluster if topic is empty. The broker
-// answers when every responsive broker has applied the change.
+// responds when every responsive broker has applied the change.
 func (s *testCluster) grant(user, topic string, ops ...kadm.ACLOperation) {
 	s.T.Helper()
 	b := kadm.NewACLs().Allow("User:" + user).Operations(ops...).ResourcePatternType(kadm.ACLPatternLiteral)
@@ -101,7 +101,7 @@ func (s *testCluster) grant(user, topic string, ops ...kadm.ACLOperation) {
 	}
 }
 
-// call sends one call of the registry's API as kctl does. It waits out a closed connection.
+// call sends one request to the registry's API as kctl does. It retries after a closed connection.
 func (s *testCluster) call(method, uri, body string) (status int, reply string) {
 	s.T.Helper()
 	q, ctx := kctlmsg.SchemaRequest{Method: method, URI: uri, Body: []byte(body)}, s.Ctx()
@@ -113,7 +113,7 @@ func (s *testCluster) call(method, uri, body string) (status int, reply string) 
 	return status, reply
 }
 
-// ok is call for an answer with status 200.
+// ok is like call, and requires status 200.
 func (s *testCluster) ok(method, uri, body string) string {
 	s.T.Helper()
 	status, reply := s.call(method, uri, body)
@@ -123,7 +123,7 @@ func (s *testCluster) ok(method, uri, body string) string {
 	return reply
 }
 
-// wantError is call for an answer with an error code, whose message has the given words.
+// wantError is like call, and requires an error code and a message that contains the given words.
 func (s *testCluster) wantError(method, uri, body string, code int, words string) {
 	s.T.Helper()
 	_, reply := s.call(method, uri, body)

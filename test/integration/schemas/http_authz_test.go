@@ -19,7 +19,7 @@ import (
 // httpRoute is a call that succeeds on the topic t.
 type httpRoute struct {
 	call, contentType, body string
-	needs                   kadm.ACLOperation // on the topic; unknown: a login is enough
+	needs                   kadm.ACLOperation // on the topic; unknown: authentication is enough
 	quota                   string
 }
 
@@ -31,7 +31,7 @@ func httpRoutes(root httpClient) []httpRoute {
 	)
 	commit := fmt.Sprintf(`{"topic":"t","cursor":%q}`, root.page(path).Cursor)
 	return []httpRoute{
-		{"POST " + path, "", strings.Repeat("v", 5000), kadm.OpWrite, writes}, // the debt lasts for the next three
+		{"POST " + path, "", strings.Repeat("v", 5000), kadm.OpWrite, writes}, // the quota stays exceeded for the next three
 		{"POST /topics/t", v2, records, kadm.OpWrite, writes},
 		{"POST /topics/t/partitions/0", v2, records, kadm.OpWrite, writes},
 		{"POST " + root.v3Path("t"), "", "{}", kadm.OpWrite, writes},
@@ -168,8 +168,8 @@ func TestEveryHTTPRouteObeysItsQuota(t *testing.T) {
 	}
 }
 
-// Pages of other origins reach neither the HTTP API nor the registry. Without security, neither do
-// proxies on the HTTP port.
+// Pages of other origins can reach neither the HTTP API nor the registry. Without security, proxies
+// cannot reach them on the HTTP port either.
 func TestHTTPPortsRejectCrossOriginPagesAndProxies(t *testing.T) {
 	t.Parallel()
 	const friend = "https://app.example"

@@ -26,7 +26,8 @@ func withREST(pairs ...string) testcluster.Option {
 	return testcluster.Set(append(pairs, "karst.rest.addr=127.0.0.1:0")...)
 }
 
-// httpClient is an HTTP client of one broker. It holds every answer of /v1 against the OpenAPI file.
+// httpClient is an HTTP client of one broker. It validates every response from /v1 against the
+// OpenAPI file.
 type httpClient struct {
 	*testCluster
 	base    string
@@ -36,7 +37,8 @@ type httpClient struct {
 
 func (s *testCluster) httpClient() httpClient {
 	addr, _ := s.Brokers[s.via].Node().APIAddrs()
-	// A client that sends a refused body without waiting may get a reset instead of the answer.
+	// A client that sends a rejected body without waiting may get a connection reset instead of the
+	// response.
 	transport := &http.Transport{ExpectContinueTimeout: testcluster.Timeout}
 	c := httpClient{testCluster: s, base: "http://" + addr.String(), agent: &http.Client{Transport: transport}}
 	s.T.Cleanup(c.agent.CloseIdleConnections)
@@ -92,7 +94,7 @@ func (c httpClient) do(call, body string) httpResponse {
 	return a
 }
 
-// expect returns the body of an answer that has a status and all the words.
+// expect returns the body of a response, which must have the status and contain all the words.
 func (c httpClient) expect(call, body string, status int, words ...string) string {
 	c.T.Helper()
 	a := c.do(call, body)
@@ -102,7 +104,7 @@ func (c httpClient) expect(call, body string, status int, words ...string) strin
 	return a.body
 }
 
-// expectSoon is expect for a change that a broker may not know yet.
+// expectSoon is like expect, for a change that a broker may not have applied yet.
 func (c httpClient) expectSoon(call, body string, status int, words ...string) {
 	c.T.Helper()
 	c.Eventually(func() error { return c.do(call, body).has(status, words...) })

@@ -105,7 +105,8 @@ func proxyV3(c httpClient) {
 	c.expect("POST /v3/clusters/other/topics/v3/records", "{}", 404, "other")
 	c.expect(post, " ", 400, "no record")
 
-	// Records that arrive together share a batch, and those that the broker refuses fail no other.
+	// Records that arrive together share a batch, and a record that the broker rejects does not
+	// fail the others.
 	strict := c.newTopic("v3s", 1, "max.message.bytes=1000", "cleanup.policy=compact")
 	keyed := func(value string) string {
 		return `{"key":{"type":"JSON","data":1},"value":{"type":"STRING","data":"` + value + `"}}`
@@ -114,7 +115,7 @@ func proxyV3(c httpClient) {
 		`"offset":0`, `{"error_code":422`, `"offset":1`, `{"error_code":413`, `"offset":2`)
 	c.wantValues(c.page(strict), "a b c")
 
-	// Each answer comes before the next record is sent.
+	// Each response arrives before the next record is sent.
 	in, out := io.Pipe()
 	defer func() { _ = out.Close() }() // a pipe
 	resp := c.open(c.Ctx(), post, io.MultiReader(strings.NewReader(`{"partition_id":0}`), in))
@@ -167,7 +168,7 @@ func jsonSchemaAsConfluent(c httpClient) {
 	c.expect("POST "+path, string(schema.EncodeFrame(int32(value), schema.Payload{Bytes: []byte(`"no"`)})), 422, "the pattern")
 }
 
-// There are more bad records than a broker names in one answer.
+// There are more invalid records than a broker lists in one response.
 func rejectedRecordsFailAlone(c httpClient) {
 	path := c.newTopic("alone", 1, "cleanup.policy=compact", "max.message.bytes=100000")
 	bad := strings.Repeat(`{},`, 600)

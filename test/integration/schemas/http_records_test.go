@@ -17,7 +17,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// A cursor never jumps: deleted or lost records and a recreated topic give 410.
+// A cursor never skips records: deleted or lost records and a recreated topic return 410.
 func TestHTTPRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1, withREST("log.cleaner.backoff.ms=20", "karst.memory.limit=1GiB"))
@@ -155,7 +155,7 @@ func rejectedRequestsWriteNothing(c httpClient) {
 	if list := c.expect("GET /v1/topics", "", 200, `"refusals"`); strings.Contains(list, "absent") {
 		c.T.Errorf("a topic was created: %s", list)
 	}
-	c.expect("POST "+path+"?partition=0", "good", 200, `"offset":0`) // the refusals have left no gap
+	c.expect("POST "+path+"?partition=0", "good", 200, `"offset":0`) // the rejected requests have left no gap
 	c.expect("GET /v1/openapi.json", "", 200, `"openapi": "3.1.0"`)
 }
 

@@ -21,8 +21,8 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-// registerHistory registers schemas in two contexts, and returns those of the default one. The highest id
-// is deleted for good.
+// registerHistory registers schemas in two contexts, and returns those of the default one. The
+// highest id is permanently deleted.
 func (s *testCluster) registerHistory() (texts map[int32]string, highest int32) {
 	texts = map[int32]string{}
 	for _, name := range []string{"t", "soft", "hard"} {
@@ -37,7 +37,7 @@ func (s *testCluster) registerHistory() (texts map[int32]string, highest int32) 
 	return texts, highest
 }
 
-// checkIDs checks the old ids, and that new schemas get none up to highest.
+// checkIDs checks the existing schema ids, and that new schemas get ids above highest.
 func (s *testCluster) checkIDs(texts map[int32]string, highest int32) {
 	s.T.Helper()
 	s.wantSchemas(texts)
@@ -52,7 +52,8 @@ func (s *testCluster) checkIDs(texts map[int32]string, highest int32) {
 	s.wantProduce(s.NewClient(), &kgo.Record{Topic: "t", Value: framed(first)}, kerr.InvalidRecord)
 }
 
-// callUntilAccepted repeats a private request of a site with one broker until it is not refused.
+// callUntilAccepted repeats one of Karst's own requests on a single-broker cluster until it is not
+// rejected.
 func callUntilAccepted[Q any, A interface{ AsFailure() kctlmsg.Failure }](s *testCluster, m kctlmsg.Method[Q, A], q Q) (a A) {
 	s.T.Helper()
 	s.Eventually(func() (err error) {
@@ -62,7 +63,7 @@ func callUntilAccepted[Q any, A interface{ AsFailure() kctlmsg.Failure }](s *tes
 	return a
 }
 
-// mirror returns once the copy of the registry gives the source's answers.
+// mirror returns once the mirrored registry gives the same responses as the source.
 func (s *testCluster) mirror(old *testCluster) {
 	s.T.Helper()
 	callUntilAccepted(s, kctlmsg.CreateMirror, kctlmsg.CreateMirrorRequest{
@@ -74,8 +75,8 @@ func (s *testCluster) mirror(old *testCluster) {
 	})
 }
 
-// failBackAsStandby makes a lost site the copy of its successor. Its broker has read the schema that
-// the successor never got, and must forget it when the log is truncated.
+// failBackAsStandby makes a failed cluster a mirror of its successor. Its broker has read a schema
+// that the successor never received, and must drop that schema when the log is truncated.
 func (s *testCluster) failBackAsStandby(successor *testCluster, lost int32) {
 	s.T.Helper()
 	s.ok("GET", byID(lost), "")
@@ -94,7 +95,7 @@ func (s *testCluster) failBackAsStandby(successor *testCluster, lost int32) {
 	s.wantError("POST", "/subjects/x/versions", registration("", avroRecord("x")), state.CodeNotPermitted, "while mirror")
 }
 
-// adopt waits for the end of the copy.
+// adopt waits until mirroring of the registry has ended.
 func (s *testCluster) adopt() {
 	s.T.Helper()
 	s.Eventually(func() error {
@@ -112,7 +113,7 @@ func TestSchemaIDsSurviveTheEndOfAMirror(t *testing.T) {
 			texts, highest := old.registerHistory()
 			old.CreateTopic("t", 1, "confluent.value.schema.validation=true")
 			here.mirror(old)
-			here.ownSettings("t") // waits until it is copied too
+			here.ownSettings("t") // waits until it is mirrored too
 			body := registration("", avroRecord("late"))
 			here.wantError("POST", "/subjects/late/versions", body, state.CodeNotPermitted, "kctl schema adopt")
 			here.wantError("POST", kctlmsg.RegistryTopicPath, "", state.CodeNotPermitted, "while mirror")
@@ -122,10 +123,10 @@ func TestSchemaIDsSurviveTheEndOfAMirror(t *testing.T) {
 			here.adopt()
 			if freeze {
 				old.wantError("POST", "/subjects/late/versions", body, state.CodeNotPermitted, "mirror cutover")
-			} else { // the copy never sees it
+			} else { // the mirror never sees it
 				highest = old.register("late", "", avroRecord("late"))
 			}
-			here.Eventually(func() error { // t may be the last whose copy ends
+			here.Eventually(func() error { // t may be the last topic whose mirroring ends
 				return here.NewClient().ProduceSync(here.Ctx(), &kgo.Record{Topic: "t"}).FirstErr()
 			})
 			here.checkIDs(texts, highest)
@@ -136,7 +137,7 @@ func TestSchemaIDsSurviveTheEndOfAMirror(t *testing.T) {
 	}
 }
 
-// The source's registry is an idempotent producer, so the end of the copy leaves a marker.
+// The source's registry is an idempotent producer, so the end of the mirror leaves a marker.
 func TestFailoverSkipsIDsThatAnotherRegistryMayHaveAssigned(t *testing.T) {
 	testkit.SlowParallel(t)
 	old, here := startCluster(t, 1), startCluster(t, 1, testcluster.Set("mirror.metadata.refresh.interval.ms=200"))
@@ -155,7 +156,7 @@ func startWithStore(t *testing.T, dir string, pairs ...string) *testCluster {
 		"karst.store.upload.interval.ms=50", "remote.log.manager.task.interval.ms=20")...))
 }
 
-// backUp makes a complete point.
+// backUp makes a complete backup.
 func (s *testCluster) backUp() {
 	s.T.Helper()
 	ticket := rand.Text()
@@ -168,7 +169,7 @@ func (s *testCluster) backUp() {
 	})
 }
 
-// restore returns the notes of a restore that is done.
+// restore runs a restore to completion, and returns its notes.
 func (s *testCluster) restore(q kctlmsg.RestoreRequest) string {
 	s.T.Helper()
 	q.ID = rand.Text()
@@ -181,9 +182,10 @@ func (s *testCluster) restore(q kctlmsg.RestoreRequest) string {
 	return fmt.Sprint(plan.Notes)
 }
 
-// Only t asks for backups. While the point is made, each new record has a new schema.
+// No schema id is reused after a restore, a cutover or a failover.
 //
-// No schema id is reused after a restore, a cut-over or a failover.
+// Backups are enabled only for the topic t. While the backup is made, each new record has a new
+// schema.
 func TestSchemaIDsSurviveARestore(t *testing.T) {
 	testkit.SlowParallel(t)
 	store := t.TempDir()
@@ -208,7 +210,7 @@ func TestSchemaIDsSurviveARestore(t *testing.T) {
 		write()
 	}
 	backup.Wait()
-	write() // after the point
+	write() // after the backup
 
 	old.restore(kctlmsg.RestoreRequest{Topic: schemasTopic, As: "old-schemas"})
 	if own := old.ownSettings("old-schemas"); own["karst.registry.owner"] != "" {

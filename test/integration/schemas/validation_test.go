@@ -19,7 +19,7 @@ import (
 // framed is a record of avroRecord with the value "a".
 func framed(id int32) []byte { return schema.EncodeFrame(id, schema.Payload{Bytes: []byte("\x02a")}) }
 
-// send produces one batch to the leader without retries, and returns the partition's answer.
+// send produces one batch to the leader without retries, and returns the partition's response.
 func (s *testCluster) send(topic string, codec batch.Codec, values ...[]byte) kmsg.ProduceResponseTopicPartition {
 	s.T.Helper()
 	w := batch.NewBuilder(batch.BuilderOptions{Codec: codec, LeaderEpoch: -1})
@@ -64,7 +64,7 @@ func TestTopicsRejectRecordsWithoutTheirSchema(t *testing.T) {
 	s.CreateTopic("t", 3, "confluent.value.schema.validation=true", "karst.record.validation=header")
 	s.wantProduce(s.Client, &kgo.Record{Topic: "t", Value: framed(other + 1)}, kerr.InvalidRecord)
 	id := s.register("t-value", "", avroRecord("a"))
-	for partition := range int32(3) { // each leader learns of the schema by itself
+	for partition := range int32(3) { // each leader learns of the schema independently
 		s.wantProduce(s.Client, &kgo.Record{Topic: "t", Partition: partition, Key: []byte("free"), Value: framed(id)}, nil)
 	}
 
@@ -88,7 +88,7 @@ func TestTopicsRejectRecordsWithoutTheirSchema(t *testing.T) {
 	s.wantProduce(txn, &kgo.Record{Topic: "t", Value: framed(other)}, kerr.InvalidRecord)
 	s.Must(txn.EndTransaction(s.Ctx(), kgo.TryAbort))
 
-	// A deletion reaches a leader that has no other reason to ask.
+	// A deletion reaches a leader that has no other reason to query the registry.
 	s.ok("DELETE", "/subjects/t-value", "")
 	s.ok("DELETE", "/subjects/t-value?permanent=true", "")
 	for partition := range int32(3) {

@@ -24,7 +24,7 @@ const schemasTopic = "_schemas"
 
 func byID(id int32) string { return fmt.Sprintf("/schemas/ids/%d/schema", id) }
 
-// wantSchemas checks that every broker gives each id its text.
+// wantSchemas checks that every broker returns the given text for each id.
 func (s *testCluster) wantSchemas(texts map[int32]string) {
 	s.T.Helper()
 	for place := range s.Brokers {
@@ -36,7 +36,8 @@ func (s *testCluster) wantSchemas(texts map[int32]string) {
 	}
 }
 
-// awaitGone asks for an id alone. An older copy may answer that while the leader is slow.
+// awaitGone waits until a lookup by id alone fails. A stale cache may serve that lookup while the
+// leader is slow.
 func (s *testCluster) awaitGone(id int32) {
 	s.T.Helper()
 	s.Eventually(func() error {
@@ -46,7 +47,8 @@ func (s *testCluster) awaitGone(id int32) {
 	s.wantError("GET", byID(id), "", state.CodeNoSchema, "")
 }
 
-// ownSettings returns those of a topic, once the broker that is asked knows the topic.
+// ownSettings returns the settings that are set on a topic, once the queried broker knows the
+// topic.
 func (s *testCluster) ownSettings(topic string) map[string]string {
 	s.T.Helper()
 	own := map[string]string{}
@@ -65,7 +67,7 @@ func (s *testCluster) ownSettings(topic string) map[string]string {
 	return own
 }
 
-// leaderOf returns the place of the broker that leads the registry's topic.
+// leaderOf returns the index of the broker that leads the registry's topic.
 func (s *testCluster) leaderOf() (place int) {
 	s.T.Helper()
 	s.Eventually(func() error {
@@ -122,7 +124,7 @@ func TestEveryBrokerShowsEveryAcknowledgedWrite(t *testing.T) {
 		t.Errorf("min.insync.replicas is not 2: %v, %v", described, err)
 	}
 
-	// The largest schema crosses to the leader, and several pages come back.
+	// The largest schema is forwarded to the leader, and several pages come back.
 	follower := s.at((s.leaderOf() + 1) % 3)
 	for i, size := range []int{900 << 10, 130 << 10, 1} {
 		large := `{"type":"string","doc":"` + strings.Repeat("x", size) + `"}`
@@ -198,7 +200,8 @@ func TestClientsCannotCorruptTheRegistryTopic(t *testing.T) {
 	want("retention", s.TryAlterConfigs("ids", "cleanup.policy=compact,delete"), kerr.PolicyViolation)
 	want("the default policy", s.TryAlterConfigs("ids", "cleanup.policy"), kerr.PolicyViolation)
 
-	// Tools that set all settings at once do not know the mark.
+	// Tools that replace all of a topic's settings do not know the setting that marks the
+	// registry's topic.
 	replaced, err := s.Admin.AlterTopicConfigsState(s.Ctx(),
 		[]kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}, "ids")
 	s.Must(errors.Join(err, replaced[0].Err))
@@ -209,7 +212,8 @@ func TestClientsCannotCorruptTheRegistryTopic(t *testing.T) {
 	_, err = s.Admin.CreateTopic(s.Ctx(), 1, 1, map[string]*string{"karst.registry.owner": new("true")}, "marked")
 	want("a new topic with the mark", err, kerr.InvalidConfig)
 
-	// A released topic can go, and its copy goes with it.
+	// A topic that the registry has released can be deleted, which also drops the brokers' copy of
+	// its schemas.
 	s.ok("DELETE", kctlmsg.RegistryTopicPath, "")
 	_, err = s.Admin.DeleteTopic(s.Ctx(), "ids")
 	s.Must(err)
@@ -286,7 +290,7 @@ func TestTopicOfAnotherRegistryIsReadOnlyUntilAdopted(t *testing.T) {
 	s.wantSchemas(texts)
 }
 
-// allResponses returns all that a broker says about the subjects s0 to s5.
+// allResponses returns all responses of a broker about the subjects s0 to s5.
 func (s *testCluster) allResponses(ids int32) (all []string) {
 	uris := []string{"/schemas?deleted=true", "/subjects", "/subjects?deletedOnly=true", "/config"}
 	for i := range 6 {
@@ -302,7 +306,7 @@ func (s *testCluster) allResponses(ids int32) (all []string) {
 	return all
 }
 
-// tombstones counts those that the registry's topic still has.
+// tombstones counts the tombstones that remain in the registry's topic.
 func (s *testCluster) tombstones(last string) (n int) {
 	c := s.NewClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{schemasTopic: {0: kgo.NewOffset().AtStart()}}))
 	defer c.Close()
@@ -317,10 +321,10 @@ func (s *testCluster) tombstones(last string) (n int) {
 	}
 }
 
-// One broker follows the history, one sleeps through its second half, and one reads only the
+// One broker follows the whole history, one misses its second half, and one reads only the
 // compacted log.
 //
-// A broker that has missed a tombstone of `_schemas` reads it anew.
+// A broker that has missed a tombstone of `_schemas` reads the topic again from the start.
 func TestCompactionChangesNoResponse(t *testing.T) {
 	testkit.SlowParallel(t)
 	compactHistory(startCluster(t, 3, testcluster.Set("log.cleaner.backoff.ms=20")), 1, func() {})

@@ -72,7 +72,7 @@ func (d *Disk) Restore(l LossOptions) (tornSectors TornSectors) {
 	s := d.server
 	s.t.Helper()
 	testkit.Await(s.t, func() error { return unix.Unmount(d.Dir, 0) })
-	// Another mount namespace can keep the file system alive. It then still claims the device.
+	// Another mount namespace can keep the file system alive, and the device is then still busy.
 	testkit.Await(s.t, func() error {
 		f, err := os.OpenFile(d.Path, os.O_RDONLY|os.O_EXCL, 0)
 		if err != nil {

@@ -106,7 +106,8 @@ type LossOptions struct {
 	Tear []Extent
 }
 
-// TornSectors counts the volatile sectors with data in LossOptions.Tear.
+// TornSectors counts the volatile sectors with data in LossOptions.Tear that survived and that were
+// lost.
 type TornSectors struct{ Kept, Lost int }
 
 // restore ends a power failure. It undoes all volatile writes, and repeats those that survive.

@@ -31,7 +31,7 @@ func ServeIfChild() {
 	os.Exit(0)
 }
 
-// serve answers the test's calls until standard input ends.
+// serve handles the test's calls until standard input ends.
 func serve(dir string) error {
 	s, calls := &devices{root: &fs.Inode{}}, rpc.NewServer()
 	s.changed.L = &s.mu
@@ -92,7 +92,7 @@ type file struct {
 	size   int64
 	medium *medium
 	held   bool      // power has failed, and requests get no response
-	free   time.Time // when the requests so far have had their turns
+	free   time.Time // when the queued requests will have been served
 }
 
 // admit waits for a request's turn, and returns with the lock held.

@@ -2,14 +2,14 @@ package check
 
 import "slices"
 
-// All is the strictest verdict, for topics that delete nothing and faults that may lose nothing, not
-// even with acks=1. It needs Final.
+// All runs the strictest checks. It is for topics that delete nothing, and for faults that must
+// lose nothing, even with acks=1. It requires History.Final.
 func All(h History) []Anomaly {
 	never := func(Write) bool { return false }
 	return slices.Concat(Durability(h, DurabilityOptions{MayLose: never}), Order(h), Illegal(Transactions(h)), offsetGaps(h))
 }
 
-// offsetGaps finds unused offsets. It passes over partitions with transactions, whose markers and aborted
+// offsetGaps finds unused offsets. It skips partitions with transactions, whose markers and aborted
 // records are not in Final.
 func offsetGaps(h History) []Anomaly {
 	transactional := map[Partition]bool{}

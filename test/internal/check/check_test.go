@@ -88,8 +88,8 @@ func live(h History) []Anomaly {
 	return Liveness(h, LivenessOptions{Faults: []Fault{{"kill", 10 * time.Second, 20 * time.Second}}, Grace: 10 * time.Second, MaxLatency: 30 * time.Second})
 }
 
-// TestCheckersDetectEachAnomaly holds each judge to the smallest history that is bad in one way, and to one that is as near to it as a
-// good one can be.
+// TestCheckersDetectEachAnomaly runs each checker on the smallest history that has one anomaly, and
+// on the most similar history that is valid.
 func TestCheckersDetectEachAnomaly(t *testing.T) {
 	for _, c := range []struct {
 		name    string
@@ -161,7 +161,7 @@ func TestCheckersDetectEachAnomaly(t *testing.T) {
 		{
 			"the high watermark went back", Order, BoundRegressed,
 			History{Observations: []Observation{observed(HighWatermark, pa, 5, time.Second), observed(HighWatermark, pa, 4, 2*time.Second)}},
-			History{Observations: []Observation{ // asked at the same time: either answer may be the older one
+			History{Observations: []Observation{ // concurrent requests: either response may be the older one
 				observed(HighWatermark, pa, 5, time.Second), {0, HighWatermark, pa, 4, 999 * time.Millisecond, 2 * time.Second},
 			}},
 		},
@@ -279,7 +279,7 @@ func TestCheckersDetectEachAnomaly(t *testing.T) {
 				Txns: []Txn{ended(1, OK, true), ended(3, OK, true)}, Writes: []Write{wrote(1, 1, in(1)), wrote(3, 0, in(3))},
 				Final: logs(final(3, 1), nil),
 			},
-			History{ // the first may have been committed after the second: nobody was told
+			History{ // the first may have been committed after the second: its outcome is unknown
 				Txns: []Txn{ended(1, Unknown, true), ended(3, OK, true)}, Writes: []Write{wrote(1, 1, in(1)), wrote(3, 0, in(3))},
 				Final: logs(final(3, 1), nil),
 			},
@@ -377,7 +377,7 @@ func TestCheckersDetectEachAnomaly(t *testing.T) {
 	}
 }
 
-// TestIllegalAllowsWriteCycles: in Kafka's model writes of concurrent transactions may lie in any order.
+// In Kafka's model, the writes of concurrent transactions may be in any order.
 func TestIllegalAllowsWriteCycles(t *testing.T) {
 	all := []Anomaly{{Kind: WriteCycle}, {Kind: CyclicFlow}, {Kind: MixedCycle}, {Kind: RealTimeViolation}}
 	if d := cmp.Diff([]Anomaly{all[1], all[3]}, Illegal(all)); d != "" {
@@ -385,7 +385,7 @@ func TestIllegalAllowsWriteCycles(t *testing.T) {
 	}
 }
 
-// TestGapsAreMeasuredFromTheFirstAttempt is what failover figures are made of.
+// The failover measurements are based on Gaps.
 func TestGapsAreMeasuredFromTheFirstAttempt(t *testing.T) {
 	h := History{Writes: []Write{wrote(1, 0), wrote(5, 1), wrote(6, 2, to(pb))}, End: 7 * time.Second}
 	ms := time.Millisecond
@@ -399,7 +399,7 @@ func TestGapsAreMeasuredFromTheFirstAttempt(t *testing.T) {
 	}
 }
 
-// TestHistoryFileRoundTrips: what was noted is what is loaded, even if the last line is cut off.
+// Load returns the recorded history, even if the file's last line is truncated.
 func TestHistoryFileRoundTrips(t *testing.T) {
 	var file bytes.Buffer
 	r := NewRecorder(&file)

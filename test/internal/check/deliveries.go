@@ -2,21 +2,24 @@ package check
 
 import "time"
 
-// Reader is an application that keeps up with a topic. All its instances read as one process.
+// Reader describes a consumer application that keeps up with a topic. All its instances appear as
+// one process in the history.
 type Reader struct {
 	Name    string
 	Process int
 	Topic   string
-	// It is owed the records that were sent from From on, and acknowledged before To. 0 is no limit.
+	// The reader must receive the records that were sent at or after From, and acknowledged before
+	// To. 0 means no limit.
 	From, To time.Duration
-	// StartedAtEnd, unless 0, is when it began at the topic's end. It must get nothing older.
+	// StartedAtEnd, unless 0, is when the reader started at the end of the topic. It must receive
+	// no older record.
 	StartedAtEnd time.Duration
 	// MaxDelay, unless 0, is the longest time from a record's acknowledgement to its first delivery.
 	MaxDelay time.Duration
 }
 
-// Deliveries checks that readers were given what they are owed. It does not need Final, so it also
-// suits topics that delete records.
+// Deliveries checks that each reader received the records that it should have. It does not need
+// History.Final, so it also suits topics that delete records.
 func Deliveries(h History, readers ...Reader) []Anomaly {
 	type delivery struct {
 		process int

@@ -1,8 +1,13 @@
-// Package check finds anomalies in the histories that clients record under faults. It knows nothing of brokers, so the simulator,
-// process tests and hand-written histories use the same checkers.
+// Package check finds anomalies in the histories that clients record during fault tests. It does
+// not depend on brokers, so the simulator, the process tests and hand-written histories all use the
+// same checkers.
 //
-// A request that timed out or lost its connection has an unknown outcome: it may take effect now, later or never. A checker reports
-// an anomaly only if no possible outcome explains the history.
+// A Recorder collects a History. Durability, Order, Transactions, Pipeline, Deliveries and Liveness
+// each check one group of guarantees in it, and All combines the first three. Retention is a
+// separate model of when records may be deleted.
+//
+// A request that timed out or lost its connection has an unknown outcome: it may take effect now,
+// later or never. A checker reports an anomaly only if no possible outcome explains the history.
 package check
 
 import (
@@ -41,9 +46,9 @@ type Kind string
 const (
 	Lost               Kind = "lost"      // acknowledged and in no log
 	Misplaced          Kind = "misplaced" // acknowledged at an offset that holds something else
-	FailedWriteVisible Kind = "undead"    // refused for certain, and read
+	FailedWriteVisible Kind = "undead"    // definitely rejected, but read
 	Phantom            Kind = "invented"  // read, and never sent
-	Corrupt            Kind = "damaged"   // the payload does not fit its checksum
+	Corrupt            Kind = "damaged"   // the payload does not match its checksum
 )
 
 // The anomalies of order.
@@ -51,10 +56,10 @@ const (
 	ConflictingValues Kind = "two values" // one offset, two records
 	Duplicate         Kind = "duplicate"  // a record of an idempotent producer twice
 	Reordered         Kind = "reordered"  // records of an idempotent producer out of order
-	OffsetGap         Kind = "hole"       // a log passes over an offset
-	Skipped           Kind = "skipped"    // a session passed over a record
-	NonMonotonicRead  Kind = "backwards"  // a session was given an offset at or below one it had
-	BoundRegressed    Kind = "went back"  // high watermark, stable offset or log start
+	OffsetGap         Kind = "hole"       // a log skips an offset
+	Skipped           Kind = "skipped"    // a session skipped a record
+	NonMonotonicRead  Kind = "backwards"  // a session received an offset at or below an earlier one
+	BoundRegressed    Kind = "went back"  // the high watermark, stable offset or log start decreased
 	Diverged          Kind = "diverged"   // replicas differ below the high watermark
 )
 
@@ -65,7 +70,7 @@ const (
 	CyclicFlow         Kind = "G1c"             // a cycle of write-read dependencies
 	WriteCycle         Kind = "G0"              // two transactions wrote in different order to two partitions; legal in Kafka's model
 	MixedCycle         Kind = "G1c with writes" // a cycle of reads and of the order of writes; legal like WriteCycle
-	RealTimeViolation  Kind = "overtaken"       // records lie before those of a transaction that had ended before; never legal
+	RealTimeViolation  Kind = "overtaken"       // records precede those of a transaction that had ended earlier; never legal
 	PartialTransaction Kind = "torn"            // only a part of a transaction is in the final logs
 	OpenTransaction    Kind = "open"            // still undecided after the workload has ended
 )
@@ -80,8 +85,8 @@ const (
 
 // The anomalies of readers and of retention.
 const (
-	Missed      Kind = "missed"   // a reader that keeps up was not given a record
-	Replayed    Kind = "replayed" // a reader that begins at the end was given an older record
+	Missed      Kind = "missed"   // a reader that keeps up did not receive a record
+	Replayed    Kind = "replayed" // a reader that starts at the end received an older record
 	Overdue     Kind = "overdue"  // a record is still there long after it has expired
 	Resurrected Kind = "returned" // a deleted record, or the value of a deleted key, is there again
 )

@@ -7,15 +7,17 @@ import (
 	"time"
 )
 
-// DurabilityOptions says what a history promises about its acknowledged records.
+// DurabilityOptions define which acknowledged records must survive.
 type DurabilityOptions struct {
-	// MayLose excuses an acknowledged record that is gone: with acks 0 or 1, or younger than a power cut's window. nil
-	// excuses what was sent with acks other than all. Records of a transaction that was not committed are always excused.
+	// MayLose reports whether an acknowledged record may be missing, for example because it was
+	// sent with acks=0 or acks=1, or shortly before a power loss. If MayLose is nil, only records
+	// with acks=all must survive. Records of a transaction that was not committed may always be
+	// missing.
 	MayLose func(w Write) bool
 }
 
-// Durability compares the writes with the logs: acknowledged records are at their offsets, and refused or unsent records are absent. It
-// needs Final.
+// Durability compares the writes with the logs: acknowledged records are at their offsets, and
+// rejected or unsent records are absent. It requires History.Final.
 func Durability(h History, o DurabilityOptions) []Anomaly {
 	mayLose := o.MayLose
 	if mayLose == nil {
@@ -64,7 +66,7 @@ type lookup struct {
 	present map[int64]bool
 }
 
-// checkSource checks that a record in a log was sent to that partition and not refused.
+// checkSource checks that a record in a log was sent to that partition, and was not rejected.
 func (r *report) checkSource(sent map[int64]*Write, p Partition, e Entry) {
 	switch w := sent[e.Value]; {
 	case w == nil:

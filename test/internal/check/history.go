@@ -15,7 +15,7 @@ import (
 // Write is one record that a producer sent. Times are of one clock that all clients share.
 type Write struct {
 	Process    int           `json:"process"`
-	Seq        int64         `json:"seq"`   // grows with each operation of the process
+	Seq        int64         `json:"seq"`   // increases with each operation of the process
 	Value      int64         `json:"value"` // no other record has it
 	Partition  Partition     `json:"partition"`
 	Invoke     time.Duration `json:"invoke"`
@@ -24,15 +24,15 @@ type Write struct {
 	Offset     int64         `json:"offset"` // as acknowledged; -1 if unknown
 	Acks       int8          `json:"acks"`   // 0, 1, or -1 for all
 	Idempotent bool          `json:"idempotent"`
-	InOrder    bool          `json:"in_order,omitempty"` // one request in flight: a retry may double, but not overtake
+	InOrder    bool          `json:"in_order,omitempty"` // one request in flight: a retry may duplicate, but not reorder
 	Txn        int64         `json:"txn"`                // transaction it belongs to, 0 for none
 }
 
-// Read is one record that a consumer was given.
+// Read is one record that a consumer received.
 type Read struct {
 	Process   int           `json:"process"`
-	Session   int           `json:"session"` // offsets grow inside one session of a process
-	Seq       int64         `json:"seq"`     // grows with each operation of the process
+	Session   int           `json:"session"` // offsets increase within one session of a process
+	Seq       int64         `json:"seq"`     // increases with each operation of the process
 	Partition Partition     `json:"partition"`
 	Offset    int64         `json:"offset"`
 	Value     int64         `json:"value"`
@@ -43,18 +43,18 @@ type Read struct {
 	Complete  time.Duration `json:"complete"`
 }
 
-// Bound is a limit of a partition that clients see.
+// Bound identifies one of the boundary offsets of a partition that clients can see.
 type Bound string
 
-// The bounds. None of them ever goes back for a client.
+// The bounds. A client must never see one of them decrease.
 const (
 	HighWatermark Bound = "hw"
 	StableOffset  Bound = "lso"
 	LogStart      Bound = "start"
 )
 
-// Observation is a client's observation of a bound. Bounds never go back for one process, because it rejects leaders older than the
-// newest that it knows (KIP-320).
+// Observation is the value of a bound that a client has seen. Bounds never decrease for one
+// process, because it ignores leaders that are older than the newest one that it knows (KIP-320).
 type Observation struct {
 	Process   int           `json:"process"`
 	Bound     Bound         `json:"bound"`
@@ -87,8 +87,8 @@ type Txn struct {
 	Invoke   time.Duration `json:"invoke"` // before its first operation
 	Decide   time.Duration `json:"decide"` // before EndTxn was sent; 0: not sent, or unknown
 	Complete time.Duration `json:"complete"`
-	Commit   bool          `json:"commit"`  // what was asked for
-	Outcome  Outcome       `json:"outcome"` // Failed: it was aborted, whatever was asked for
+	Commit   bool          `json:"commit"`  // whether a commit was requested
+	Outcome  Outcome       `json:"outcome"` // Failed: it was aborted, whatever was requested
 }
 
 func (t *Txn) committed() bool { return t.Outcome == OK && t.Commit }
@@ -103,8 +103,8 @@ type OpenTxn struct {
 	First      int64 // offset
 }
 
-// History is what clients did and saw. Final is each partition's log as a fresh reader found it in the end, at isolation
-// read_committed if there were transactions.
+// History is what clients did and observed. Final has each partition's log as a new consumer read
+// it at the end, with read_committed if there were transactions.
 type History struct {
 	Writes       []Write
 	Reads        []Read

@@ -6,21 +6,21 @@ import (
 	"time"
 )
 
-// Fault is when something was broken on purpose.
+// Fault is the period of an injected fault.
 type Fault struct {
 	What     string
 	From, To time.Duration
 }
 
-// LivenessOptions say what progress was promised.
+// LivenessOptions define the progress that is required.
 type LivenessOptions struct {
-	Faults     []Fault       // while one lasts, nothing is promised
+	Faults     []Fault       // no progress is required during a fault
 	Grace      time.Duration // from the end of the last fault to a successful write
-	MaxLatency time.Duration // longest that any request may take; 0 is not checked
+	MaxLatency time.Duration // the limit for any request; 0 disables the check
 }
 
-// Liveness checks progress: with enough of the cluster whole, writes succeed again in time, and no request hangs. Only partitions
-// that somebody wrote to can be stuck.
+// Liveness checks progress: writes succeed again in time after a fault, and no request hangs. Only
+// partitions that a producer wrote to can be reported as stuck.
 func Liveness(h History, o LivenessOptions) []Anomaly {
 	var r report
 	for _, w := range h.Writes {
@@ -42,11 +42,12 @@ type Gap struct {
 	From, To  time.Duration
 }
 
-// Len is how long it lasted.
+// Len returns the duration of the gap.
 func (g Gap) Len() time.Duration { return g.To - g.From }
 
-// Gaps lists, by partition and time, the stretches between successful writes. A stretch begins with a write that succeeded,
-// or with the first attempt after it, whichever is later; the last one ends with the history.
+// Gaps lists the periods between successful writes, ordered by partition and time. A gap begins
+// with a successful write or with the first attempt after it, whichever is later. The last gap ends
+// with the history.
 func Gaps(h History) []Gap {
 	byPartition := map[Partition][]Write{}
 	for _, w := range h.Writes {

@@ -5,9 +5,13 @@ import (
 	"slices"
 )
 
-// Order checks offsets: one offset has one value for every reader and replica; records of an idempotent producer are there once and
-// in the order in which it sent them; a session sees every record in turn; bounds never go back; replicas agree below the high
-// watermark.
+// Order checks the guarantees about offsets:
+//
+//   - An offset has the same value for every consumer and replica.
+//   - The records of an idempotent producer are stored once, in the order in which it sent them.
+//   - A session receives every record in order.
+//   - Bounds never decrease.
+//   - Replicas agree below the high watermark.
 func Order(h History) []Anomaly {
 	var r report
 	r.oneValue(h)
@@ -18,7 +22,7 @@ func Order(h History) []Anomaly {
 	return r
 }
 
-// oneValue compares all that anybody saw at an offset.
+// oneValue checks that all clients saw the same value at each offset.
 func (r *report) oneValue(h History) {
 	first := map[recordLocation]int64{}
 	see := func(p Partition, offset, value int64) {

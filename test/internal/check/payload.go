@@ -6,8 +6,8 @@ import (
 	"hash/crc32"
 )
 
-// Payload is the bytes of a record with that value: the number, padding that follows from it and makes lengths differ,
-// and a checksum. Bytes of two records that were mixed show.
+// Payload returns the bytes of a record with that value: the number, padding whose content and
+// length derive from the number, and a checksum. The checksum reveals a mixture of two records.
 func Payload(value int64) []byte {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, 128), uint64(value))
 	for i := range uint64(value) * 2654435761 >> 7 % 97 {
@@ -16,7 +16,7 @@ func Payload(value int64) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b))
 }
 
-// Value takes the number out of a payload.
+// Value verifies a payload and returns its number.
 func Value(payload []byte) (int64, error) {
 	n := len(payload) - 4
 	if n < 8 || crc32.ChecksumIEEE(payload[:n]) != binary.BigEndian.Uint32(payload[n:]) {

@@ -1,14 +1,16 @@
 package check
 
-// PipelineStage reads partitions and writes one record for each it read, in transactions that commit the offsets too.
+// PipelineStage describes a consume-transform-produce application. It writes one record for each
+// record that it reads, in transactions that also commit the consumed offsets.
 type PipelineStage struct {
 	In, Out []Partition
 	Source  func(out int64) (in int64) // value of the record that an output was made from
 	Offsets map[Partition]int64        // committed in the end, by input partition
 }
 
-// Pipeline checks a stage after it has come to rest: each input has one output, in order, and the offsets are the inputs' ends. It
-// needs Final at read_committed of both sides.
+// Pipeline checks a stage that has finished its work: each input has exactly one output, in order,
+// and the committed offsets are the inputs' end offsets. It requires History.Final for the input
+// and the output, read with read_committed.
 func Pipeline(h History, s PipelineStage) []Anomaly {
 	var r report
 	from := map[int64]recordLocation{}

@@ -2,14 +2,15 @@ package check
 
 import "time"
 
-// Retention follows one partition through retention, compaction and trims. Unlike a History, it goes
-// by the brokers' wall clock.
+// Retention models when retention, compaction and trims may and must delete the records of one
+// partition. Unlike a History, it uses the brokers' wall clock.
 type Retention struct {
 	Partition Partition
 	Compacted bool
 	// Period is retention.ms, or delete.retention.ms if the partition is compacted.
 	Period time.Duration
-	// Slack is how long a record may stay once it may go, since segments go whole and in rounds.
+	// Slack is how long a record may remain once it is eligible for deletion, because brokers
+	// delete whole segments, and only periodically.
 	Slack time.Duration
 
 	records []*retained
@@ -23,7 +24,7 @@ type retained struct {
 	gone                  bool      // it was seen to be absent, or was trimmed
 }
 
-// AddWrite adds a record that was acknowledged at now. Records must be added in the order of offsets.
+// AddWrite adds a record that was acknowledged at now. Records must be added in offset order.
 func (t *Retention) AddWrite(now time.Time, offset int64, stamp time.Time, key string, tombstone bool) {
 	x := &retained{offset: offset, key: key}
 	t.records = append(t.records, x)
@@ -32,7 +33,7 @@ func (t *Retention) AddWrite(now time.Time, offset int64, stamp time.Time, key s
 		x.deleteBy = x.deletableAt.Add(t.Slack)
 		return
 	}
-	if tombstone { // one pass of compaction starts its term, and another one removes it
+	if tombstone { // one compaction pass starts its retention period, and another removes it
 		x.deletableAt, x.deleteBy = now.Add(t.Period), now.Add(t.Period+2*t.Slack)
 	}
 	if old := t.newest[key]; old != nil {
@@ -47,16 +48,16 @@ func (t *Retention) AddWrite(now time.Time, offset int64, stamp time.Time, key s
 // gracePeriod is how long a record must stay after it was written, whatever its timestamp.
 func (t *Retention) gracePeriod() time.Duration { return min(t.Period, 24*time.Hour) }
 
-// AddTrim says that the deletion of the records below an offset was acknowledged.
+// AddTrim records that the deletion of the records below an offset was acknowledged.
 func (t *Retention) AddTrim(below int64) {
 	for _, x := range t.records {
 		x.gone = x.gone || x.offset < below
 	}
 }
 
-// AddRebuild says that a new replica has copied the partition. Its active segment is as young as the
-// copy, so the records that still wait for compaction get their slack once more. The copy also
-// has a grace period of its own.
+// AddRebuild records that a new replica has fetched the partition. That replica's active segment is
+// as new as the replica, so the records that still wait for compaction get their slack again. The
+// replica also has its own grace period.
 func (t *Retention) AddRebuild(now time.Time) {
 	for _, x := range t.records {
 		if t.Compacted && x.deleteBy.After(now) {
@@ -67,10 +68,10 @@ func (t *Retention) AddRebuild(now time.Time) {
 	}
 }
 
-// CheckOffsets judges the offsets that a new reader has found at now, while nobody wrote.
+// CheckOffsets checks the offsets that a new consumer found at now, while no producer was writing.
 //
-// Each replica compacts by itself, so another leader may show a replaced value again. That value
-// has returned only if the record that replaced it is gone.
+// Each replica compacts independently, so another leader may return a superseded value again. That
+// value counts as resurrected only if the record that superseded it is gone.
 func (t *Retention) CheckOffsets(now time.Time, offsets map[int64]bool) []Anomaly {
 	var r report
 	for _, x := range t.records {

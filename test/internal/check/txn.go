@@ -6,11 +6,13 @@ import (
 	"slices"
 )
 
-// Transactions checks a history of transactions as Elle checks lists that are appended to: the order of the versions of a partition
-// is the order of its offsets, so nothing has to be guessed. It needs Final at read_committed.
+// Transactions checks a history of transactions the way Elle checks a list-append workload. The
+// offsets of a partition are its version order, so no order has to be inferred. It requires
+// History.Final, read with read_committed.
 //
-// WriteCycle and MixedCycle are legal in Kafka's model, where transactions of several producers interleave in a partition: Illegal
-// leaves them out. What no model allows is RealTimeViolation: a write cycle with real time in it.
+// WriteCycle and MixedCycle are legal in Kafka's model, in which the transactions of several
+// producers interleave in a partition, so Illegal omits them. RealTimeViolation, a write cycle that
+// includes a real-time edge, is never legal.
 func Transactions(h History) []Anomaly {
 	g := newTxnGraph(h)
 	var r report
@@ -114,7 +116,7 @@ func (g *txnGraph) atomicity(r *report) {
 	}
 }
 
-// span is where a transaction lies in one partition.
+// span is the offset range of a transaction in one partition.
 type span struct {
 	id          int64
 	first, last int64
@@ -158,7 +160,8 @@ func (g *txnGraph) intermediate(r *report) {
 	}
 }
 
-// acknowledgedAt finds records by where they are, also those of aborted transactions.
+// acknowledgedAt indexes the acknowledged records by location, including those of aborted
+// transactions.
 func (g *txnGraph) acknowledgedAt() map[recordLocation]*Write {
 	out := map[recordLocation]*Write{}
 	for i := range g.h.Writes {
@@ -201,7 +204,7 @@ func (g *txnGraph) prematureReads(r *report) {
 // edges lead from a transaction to those that come after it.
 type edges map[int64][]int64
 
-// readDependencies are the pairs (writer, reader): the reader saw what the writer committed.
+// readDependencies returns an edge from each transaction to those that read its committed records.
 func (g *txnGraph) readDependencies() edges {
 	out := edges{}
 	for _, x := range g.h.Reads {
@@ -213,7 +216,7 @@ func (g *txnGraph) readDependencies() edges {
 	return out
 }
 
-// writeOrder are the pairs of transactions that follow each other in a partition.
+// writeOrder returns an edge from each transaction to the one that follows it in a partition.
 func (g *txnGraph) writeOrder() edges {
 	out := edges{}
 	for _, p := range partitionsOf(g.h.Final) {
@@ -253,7 +256,7 @@ func (g *txnGraph) realTimeOrder(r *report) {
 	}
 }
 
-// mixedCycles are the cycles that need both kinds of edges.
+// mixedCycles reports the cycles that need both kinds of edges.
 func (g *txnGraph) mixedCycles(r *report, flows, order edges) {
 	both := edges{}
 	for _, e := range []edges{flows, order} {

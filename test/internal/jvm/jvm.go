@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Command returns a command with the options of Kafka's scripts, and the jars that a variable
-// names.
+// Command returns a java command with the JVM options of Kafka's scripts. The environment variable
+// names the directory of the jars.
 func Command(t testing.TB, variable string, args ...string) *exec.Cmd {
 	jars := os.Getenv(variable)
 	if jars == "" {

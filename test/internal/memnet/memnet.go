@@ -1,5 +1,6 @@
-// Package memnet is a network in memory. It waits only on conditions and timers, so the clock of a
-// testing/synctest bubble can advance. It has no names and no send window: a write never waits.
+// Package memnet is an in-memory network. It waits only on condition variables and timers, so the
+// clock of a testing/synctest bubble can advance. It has no name resolution and no send window, so
+// a write never blocks.
 package memnet
 
 import (
@@ -31,7 +32,7 @@ type binding struct {
 	addr    netip.AddrPort
 }
 
-// New returns a network in which everything takes delay to arrive.
+// New returns a network with the given one-way latency.
 func New(delay time.Duration) *Network {
 	return &Network{
 		delay: delay, bound: map[binding]*socket{}, open: map[*socket]bool{}, cut: map[[2]netip.Addr]bool{},
@@ -53,7 +54,8 @@ func (n *Network) SetExtraDelay(from, to string, d time.Duration) {
 	n.extraDelay[[2]netip.Addr{netip.MustParseAddr(from), netip.MustParseAddr(to)}] = d
 }
 
-// SetCut cuts or heals the way between two machines. Streams keep their bytes, and packets are lost.
+// SetCut cuts or restores the link between two machines. While it is cut, stream data is held back
+// and datagrams are lost.
 func (n *Network) SetCut(a, b string, cut bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -76,7 +78,7 @@ type Process struct {
 // Process returns a new process on the machine with that address.
 func (n *Network) Process(ip string) *Process { return &Process{n: n, ip: netip.MustParseAddr(ip)} }
 
-// Kill closes all sockets of some processes at the same moment, and gives them no new ones.
+// Kill closes all sockets of the processes atomically, and prevents them from opening new ones.
 func (n *Network) Kill(processes ...*Process) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -129,7 +131,7 @@ func (p *Process) newSocket(port uint16) *socket {
 	return s
 }
 
-// DialContext implements vnet.Net. Across a cut it tries again each second.
+// DialContext implements vnet.Net. While the link is cut, it retries every second.
 func (p *Process) DialContext(ctx context.Context, _, addr string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -143,7 +145,7 @@ func (p *Process) DialContext(ctx context.Context, _, addr string) (net.Conn, er
 	return nil, opError("dial", ctx.Err())
 }
 
-// connect returns neither a connection nor an error if the way is cut.
+// connect returns neither a connection nor an error if the link is cut.
 func (p *Process) connect(to netip.AddrPort) (net.Conn, error) {
 	p.n.mu.Lock()
 	defer p.n.mu.Unlock()

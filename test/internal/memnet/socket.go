@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// socket is a listener, a port for packets, or one end of a stream. A sender puts its bytes into the
-// receiver's queue at once, and they can be read when their time has come and the way is not cut.
+// socket is a listener, a datagram port, or one end of a stream. A sender appends its bytes to the
+// receiver's queue immediately. They become readable when their delay has passed and the link is
+// not cut.
 type socket struct {
 	p        *Process
 	local    netip.AddrPort
@@ -26,7 +27,7 @@ type socket struct {
 	closed   bool
 }
 
-// arrival is bytes, a new stream, or with neither the end of a stream.
+// arrival carries bytes or a new connection. With neither, it marks the end of a stream.
 type arrival struct {
 	at    time.Time
 	from  netip.AddrPort

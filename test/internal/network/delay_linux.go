@@ -13,8 +13,8 @@ import (
 
 var taps atomic.Int32
 
-// Delay adds to the round trip between two sets of hosts until the test ends. Not every kernel has
-// netem, so the packets that no Fault has dropped take a detour through this process.
+// Delay adds to the round-trip time between two sets of hosts until the test ends. Not every kernel
+// has netem, so the packets that no Fault has dropped are routed through this process.
 func Delay(t testing.TB, a, b []int, roundTrip time.Duration) {
 	t.Helper()
 	name := fmt.Sprint("far", taps.Add(1))
@@ -69,8 +69,8 @@ func readFrames(tap *os.File, held chan<- *frame, delay time.Duration) {
 	}
 }
 
-// kernelTimer is a timer of the kernel. Those of an idle Go program are up to a millisecond late, which
-// is the whole way to a near zone.
+// kernelTimer is a timerfd. The timers of an idle Go program fire up to a millisecond late, which
+// is as much as the latency to a nearby zone.
 type kernelTimer struct {
 	fd   int
 	file *os.File

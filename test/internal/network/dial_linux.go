@@ -19,8 +19,9 @@ func Dial(ctx context.Context, namespace, addr string) (conn net.Conn, err error
 	return conn, err
 }
 
-// inNamespace calls open in a namespace, where what it opens stays. The thread returns to its own
-// afterwards: its end would kill the programs that were started on it with a Pdeathsig.
+// inNamespace calls open in a network namespace, to which the opened file stays bound. The thread
+// then returns to its own namespace instead of exiting, because its exit would kill the programs
+// that were started on it with a Pdeathsig.
 func inNamespace(namespace string, open func() error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -6,22 +6,24 @@ import (
 	"testing"
 )
 
-// Fault is what happens to packets on their way, as the end of a rule of nft. The rules stand in
-// the hub, in a table for each sender, because a sender's own firewall would tell it of each drop.
+// Fault is what happens to packets in transit, written as the end of an nft rule. The rules are
+// installed in the hub, with one table for each sender, because a sender's own firewall would
+// return an error to it for each dropped packet.
 type Fault string
 
 // The faults without a parameter.
 const (
 	Drop     Fault = "drop"
 	WrongMTU Fault = "ip length > 1400 drop"
-	// DropOutgoing drops the TCP connections that the sender has opened, by their ephemeral ports.
+	// DropOutgoing drops the TCP connections that the sender has opened, which it recognizes by
+	// their ephemeral ports.
 	DropOutgoing Fault = "tcp sport >= 32768 drop"
 )
 
-// DropPort drops what goes to a TCP port.
+// DropPort drops packets to a TCP port.
 func DropPort(port int) Fault { return Fault(fmt.Sprintf("tcp dport %d drop", port)) }
 
-// RejectPort answers what goes to a TCP port with a reset.
+// RejectPort responds to packets to a TCP port with a reset.
 func RejectPort(port int) Fault {
 	return Fault(fmt.Sprintf("tcp dport %d reject with tcp reset", port))
 }
@@ -65,13 +67,13 @@ func matchDestination(hosts ...int) string {
 	return "ip daddr { " + strings.Join(addresses, ", ") + " } "
 }
 
-// CutOneWay drops what goes from one host to another, in that direction.
+// CutOneWay drops the packets from one host to another.
 func CutOneWay(t testing.TB, from, to int) {
 	t.Helper()
 	Drop.OneWay(t, []int{from}, []int{to})
 }
 
-// Partition drops what goes between two sets of hosts.
+// Partition drops all packets between two sets of hosts.
 func Partition(t testing.TB, a, b []int) {
 	t.Helper()
 	if len(a) > 0 && len(b) > 0 {
@@ -79,7 +81,7 @@ func Partition(t testing.TB, a, b []int) {
 	}
 }
 
-// CutClients drops what goes between hosts and the hub, where the clients are.
+// CutClients drops all packets between the hosts and the hub, where the clients run.
 func CutClients(t testing.TB, hosts ...int) {
 	t.Helper()
 	rules := ""
@@ -91,7 +93,8 @@ func CutClients(t testing.TB, hosts ...int) {
 	runInHub(t, "nft", rules)
 }
 
-// Heal ends the faults of what these hosts send, and their CutClients. Without hosts it ends all.
+// Heal removes the faults on the packets that these hosts send, and undoes CutClients for them.
+// Without hosts, it removes all faults.
 func Heal(t testing.TB, hosts ...int) {
 	t.Helper()
 	rules := ""
@@ -107,7 +110,7 @@ func Heal(t testing.TB, hosts ...int) {
 // remove returns the commands that delete a table, if there is one.
 func remove(table string) string { return "add table " + table + "; delete table " + table + "; " }
 
-// LimitBandwidth limits what a host of Add receives, behind a queue of 50 ms.
+// LimitBandwidth limits the inbound bandwidth of a host from AddHost, with a queue of 50 ms.
 func LimitBandwidth(t testing.TB, host, megabits int) {
 	t.Helper()
 	runInHub(t, "tc", "qdisc", "replace", "dev", port(host), "root", "tbf", "rate", fmt.Sprint(megabits, "mbit"),

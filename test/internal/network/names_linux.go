@@ -17,8 +17,8 @@ var names struct {
 	lines []string // the name in each line
 }
 
-// SetHostName makes a name resolve to a host, instead of the host that had it. Programs in Go notice that
-// within 5 s. The first call must precede the start of the programs that use names.
+// SetHostName makes a name resolve to a host, replacing any earlier mapping. Go programs notice the
+// change within 5 s. The first call must precede the start of the programs that use names.
 func SetHostName(t testing.TB, name string, host int) {
 	t.Helper()
 	names.Lock()
@@ -33,7 +33,7 @@ func SetHostName(t testing.TB, name string, host int) {
 	setLine(t, name, address(host))
 }
 
-// setLine writes in place, in lines of one width, so that no reader finds the file half written.
+// setLine overwrites a fixed-width line in place, so that no reader finds the file half written.
 func setLine(t testing.TB, name, address string) {
 	if !slices.Contains(names.lines, name) {
 		names.lines = append(names.lines, name)

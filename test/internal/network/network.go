@@ -1,6 +1,7 @@
-// Package network gives each broker of a test a network namespace of its own, so that the test can
-// cut what goes between them. The test, or only its clients, run in one more namespace, the hub,
-// whose bridge joins the others. No route leads out of them. That needs root, ip and nft.
+// Package network gives each broker of a test its own network namespace, so that the test can
+// inject network faults between brokers. The test, or only its clients, runs in one more namespace,
+// the hub, whose bridge connects the others. No route leads out of these namespaces. The package
+// requires root, ip and nft.
 package network
 
 import (
@@ -20,14 +21,15 @@ import (
 // hubVariable has the prefix of the namespaces' names once the tests run in the hub.
 const hubVariable = "KARST_TEST_HUB"
 
-// hub is that prefix, from Main or from Open.
+// hub is that prefix. Main or OpenHub sets it.
 var hub = os.Getenv(hubVariable)
 
 // Hub is the address at which the hosts reach the test's own servers.
 const Hub = "10.89.0.100"
 
-// Main is proc.Main inside a hub with the hosts 1 to n. It makes the namespaces, runs the test's
-// program once more in the hub, and deletes them. Without root it runs the tests where they are.
+// Main is proc.Main inside a hub with the hosts 1 to n. It creates the namespaces, runs the test
+// binary again in the hub, and deletes the namespaces. Without root, it runs the tests in the
+// current namespace.
 func Main(m *testing.M, hosts int) int {
 	if InHub() || os.Geteuid() != 0 {
 		return proc.Main(m)
@@ -47,8 +49,9 @@ func Main(m *testing.M, hosts int) int {
 	return 0
 }
 
-// OpenHub makes a hub until the test ends, for a program whose other tests need the machine's own
-// network and mounts. The test stays outside, and its clients connect with Dial from host 0.
+// OpenHub creates a hub until the test ends, for a test binary whose other tests need the machine's
+// own network and mounts. The test stays outside the hub, and its clients connect with Dial from
+// host 0.
 func OpenHub(t testing.TB) {
 	t.Helper()
 	if hub != "" {
@@ -74,11 +77,12 @@ func address(host int) string { return fmt.Sprintf("10.89.%d.%d", host/256, host
 // port names the hub's interface that leads to a host.
 func port(host int) string { return "port" + strconv.Itoa(host) }
 
-// added counts the hosts of Add, whose numbers lie above those of Main and of the hub's address.
+// added counts the hosts from AddHost, whose numbers are above those from Main and above the hub's
+// address.
 var added atomic.Int32
 
-// AddHost makes one more host, which lasts until the test ends. Tests on such hosts can run side by
-// side.
+// AddHost creates one more host, which lasts until the test ends. Tests on such hosts can run in
+// parallel.
 func AddHost(t testing.TB) (host int) {
 	t.Helper()
 	host = 256 + int(added.Add(1))
@@ -90,8 +94,8 @@ func AddHost(t testing.TB) (host int) {
 	return host
 }
 
-// EnableJumboFrames lets a host and the hub send packets of 60,000 bytes; all other hosts need it too. Delay
-// handles each packet on its own, and would otherwise limit the rate.
+// EnableJumboFrames lets a host and the hub send packets of 60,000 bytes. Call it for all other
+// hosts too. Delay handles each packet separately, and would otherwise limit the throughput.
 func EnableJumboFrames(t testing.TB, host int) {
 	t.Helper()
 	for _, link := range []struct {

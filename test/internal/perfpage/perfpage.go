@@ -1,5 +1,5 @@
-// Package perfpage reads and writes the tables that measurements keep between markers in the
-// manual.
+// Package perfpage reads and writes the result tables that benchmarks maintain between HTML comment
+// markers in the manual.
 package perfpage
 
 import (
@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Markdown writes a table, whose first line is the head.
+// Markdown formats a table, whose first line is the header.
 func Markdown(lines [][]string) string {
 	var text strings.Builder
 	for i, line := range lines {
@@ -37,10 +37,11 @@ func Rewrite(path, name, text string) error {
 // EndMarker closes a block.
 const EndMarker = "<!-- /compare -->\n"
 
-// StartMarker opens the block with a name.
+// StartMarker returns the line that opens the named block.
 func StartMarker(name string) string { return "<!-- compare:" + name + " -->\n" }
 
-// replaceBlock puts a block that has no place yet at the end, so that no measurement is lost.
+// replaceBlock appends the block to the page if it does not exist yet, so that no measurement is
+// lost.
 func replaceBlock(page, name, text string) (string, error) {
 	before, rest, found := strings.Cut(page, StartMarker(name))
 	if !found {

@@ -14,20 +14,21 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// Cluster is several brokers that belong together.
+// Cluster is a set of broker processes that form one cluster.
 type Cluster struct {
 	Brokers []*Broker
 	t       testing.TB
 	kctl    string // the binary that runs commands; empty: this build
 }
 
-// NewCluster makes n brokers, with the ids 1 to n, that form a cluster when they are started. settings are given to each.
+// NewCluster creates n brokers with the ids 1 to n, which form a cluster when they are started.
+// Each broker gets the settings.
 func NewCluster(t testing.TB, n int, settings ...string) *Cluster {
 	t.Helper()
 	return NewClusterOf(t, n, func(int) Options { return Options{Settings: settings} })
 }
 
-// NewClusterOf is NewCluster whose brokers have options of their own.
+// NewClusterOf is NewCluster with separate options for each broker.
 func NewClusterOf(t testing.TB, n int, options func(id int) Options) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t}
@@ -42,7 +43,7 @@ func NewClusterOf(t testing.TB, n int, options func(id int) Options) *Cluster {
 	return c
 }
 
-// GossipSeeds are the gossip addresses, as --join takes them.
+// GossipSeeds returns the gossip addresses in the format of --join.
 func (c *Cluster) GossipSeeds() string {
 	var seeds []string
 	for _, b := range c.Brokers {
@@ -51,7 +52,7 @@ func (c *Cluster) GossipSeeds() string {
 	return strings.Join(seeds, ",")
 }
 
-// Bootstrap is what clients are given.
+// Bootstrap returns the bootstrap servers for clients.
 func (c *Cluster) Bootstrap() []string {
 	var addrs []string
 	for _, b := range c.Brokers {
@@ -60,7 +61,8 @@ func (c *Cluster) Bootstrap() []string {
 	return addrs
 }
 
-// Add makes one more broker, which joins those that are there; id 0: one is allotted.
+// Add creates one more broker, which joins the existing ones when it is started. With id 0, the
+// cluster assigns the id.
 func (c *Cluster) Add(id int, settings ...string) *Broker {
 	c.t.Helper()
 	b := New(c.t, Options{Clustered: true, Settings: settings})
@@ -73,7 +75,7 @@ func (c *Cluster) Add(id int, settings ...string) *Broker {
 	return b
 }
 
-// Start starts all that do not run, at once, and waits until each serves clients.
+// Start starts all stopped brokers concurrently, and waits until each serves clients.
 func (c *Cluster) Start() {
 	c.t.Helper()
 	var started []*Broker
@@ -107,7 +109,7 @@ func (c *Cluster) Kill() {
 	}
 }
 
-// Broker is the one with an id.
+// Broker returns the broker with the given id.
 func (c *Cluster) Broker(id int) *Broker { return c.Brokers[id-1] }
 
 // Kctl runs a command of kctl against the cluster and returns what it wrote and its exit status.
@@ -134,7 +136,8 @@ func (c *Cluster) MustKctl(args ...string) string {
 	return out
 }
 
-// AwaitHealth waits until kctl says that all is well and as many brokers are alive as have a process.
+// AwaitHealth waits until kctl reports that the cluster is healthy, with as many live brokers as
+// there are running processes.
 func (c *Cluster) AwaitHealth() {
 	c.t.Helper()
 	running := 0
@@ -146,8 +149,9 @@ func (c *Cluster) AwaitHealth() {
 	c.MustKctl("cluster", "health", "--wait", "--brokers", strconv.Itoa(running), "--timeout", "60s")
 }
 
-// ExpectNoLoss fails the test at its end if a broker has reported that a leader lacks committed
-// records. It reads the logs, because a restart resets karst_replica_committed_truncations_total.
+// ExpectNoLoss fails the test at its end if a broker has reported that a leader is missing
+// committed records. It reads the logs, because a restart resets
+// karst_replica_committed_truncations_total.
 func (c *Cluster) ExpectNoLoss() {
 	c.t.Cleanup(func() {
 		for i, b := range c.Brokers {
@@ -160,7 +164,8 @@ func (c *Cluster) ExpectNoLoss() {
 	})
 }
 
-// DescribeQuorum asks a cluster of Karst or Kafka until it names its controller and its voters.
+// DescribeQuorum polls a Karst or Kafka cluster until it has a controller, and returns the
+// controller and the voters.
 func DescribeQuorum(t testing.TB, ask func(kmsg.Request) (kmsg.Response, error)) (controller int, voters []int) {
 	t.Helper()
 	var q kmsg.DescribeQuorumResponseTopicPartition

@@ -62,8 +62,8 @@ func (b *Broker) LogDir() string {
 	return filepath.Join(b.Data, "log")
 }
 
-// Reboot makes a killed broker find at its next start that the machine has booted since. It changes
-// the boot id that the last run has recorded, because changing the kernel's needs root.
+// Reboot simulates a reboot of a killed broker's machine. It changes the boot id that the last run
+// recorded, because changing the kernel's boot id requires root.
 func (b *Broker) Reboot() {
 	b.t.Helper()
 	dir := b.LogDir()
@@ -77,7 +77,8 @@ func (b *Broker) Reboot() {
 	}
 }
 
-// DetectedMetadataRollback reports whether the process has ended because the metadata has gone back.
+// DetectedMetadataRollback reports whether the process has exited because it found that the
+// metadata was rolled back.
 func (b *Broker) DetectedMetadataRollback() bool {
 	if b.Running() || b.AwaitExit() <= 0 {
 		return false
@@ -88,8 +89,9 @@ func (b *Broker) DetectedMetadataRollback() bool {
 
 var lastEntry = regexp.MustCompile(`entry\s+(\d+)`)
 
-// Recover takes the manual's steps for a stopped cluster. It recovers the candidate with the
-// highest entry number, and returns it. Every other broker loses its metadata and keeps its logs.
+// Recover follows the manual's recovery procedure for a stopped cluster. It recovers the candidate
+// with the highest entry number, and returns it. Every other broker loses its metadata and keeps
+// its logs.
 func (c *Cluster) Recover(candidates ...*Broker) (survivor *Broker) {
 	c.t.Helper()
 	highest := -1
@@ -149,8 +151,8 @@ func (b *Broker) AwaitJournal(write func()) {
 	})
 }
 
-// ReplayJournal replays and removes the journal of a killed broker. Otherwise the next start would
-// undo a test's changes to the newest records in the segments.
+// ReplayJournal replays and removes the journal of a killed broker. Otherwise the replay at startup
+// would undo a test's changes to the newest records in the segments.
 func (b *Broker) ReplayJournal() {
 	if err := inspect.ReplayJournal(vfs.OS(), b.LogDir()); err != nil {
 		b.t.Fatal(err)

@@ -31,7 +31,7 @@ func (f Finding) Commands() (commands []string) {
 }
 
 // Findings returns doctor's findings with an id, and its exit status. ok is false if doctor could
-// not run the check, so that an empty list proves nothing.
+// not run the check, and an empty list then has no meaning.
 func (c *Cluster) Findings(id string) (found []Finding, status int, ok bool) {
 	c.t.Helper()
 	out, _, status := c.Kctl("doctor", "--only", id, "-o", "json")
@@ -47,7 +47,7 @@ func (c *Cluster) Findings(id string) (found []Finding, status int, ok bool) {
 	return found, status, ok
 }
 
-// awaitFindings asks doctor until ok accepts its answer, and returns that answer.
+// awaitFindings runs doctor until ok accepts its findings, and returns them.
 func (c *Cluster) awaitFindings(id, what string, ok func(found []Finding, checked bool) bool) (found []Finding) {
 	c.t.Helper()
 	testkit.AwaitCostly(c.t, func() error {
@@ -78,8 +78,8 @@ func (c *Cluster) AwaitNoFinding(id string) {
 }
 
 // ApplyDoctorFix waits for a finding, runs the commands of its fix as they are printed, and waits
-// until the finding is gone. If the fix offers several ways, pick chooses the commands that contain
-// one of its texts. Of several findings with the id, it follows all and returns the first.
+// until the finding is gone. If the fix offers alternatives, pick selects the commands that contain
+// one of its strings. If several findings have the id, it fixes all of them and returns the first.
 func (c *Cluster) ApplyDoctorFix(id string, pick ...string) Finding {
 	c.t.Helper()
 	found := c.awaitSome(id)
@@ -88,8 +88,8 @@ func (c *Cluster) ApplyDoctorFix(id string, pick ...string) Finding {
 	return found[0]
 }
 
-// ApplyDoctorFixWith is ApplyDoctorFix for a fix with steps that are no commands, such as a restart or a
-// choice. steps takes them, and calls RunFixCommands for the commands.
+// ApplyDoctorFixWith is ApplyDoctorFix for a fix with manual steps, such as a restart or a choice.
+// steps performs them, and calls RunFixCommands for the commands.
 func (c *Cluster) ApplyDoctorFixWith(id string, steps func(Finding)) {
 	c.t.Helper()
 	for _, f := range c.awaitSome(id) {
@@ -122,9 +122,9 @@ func (c *Cluster) runFixCommands(found []Finding, pick []string) (printed string
 	return printed
 }
 
-// MustShell gives a command line to the shell, where kctl is the binary under test and talks to
-// the cluster. If the command wants a confirmation, it is run again with --yes, as it then advises.
-// MustShell fails the test unless the command succeeds.
+// MustShell runs a command line in a shell in which kctl is the binary under test and connects to
+// the cluster. If the command asks for confirmation, MustShell runs it again with --yes, as the
+// error advises. It fails the test unless the command succeeds.
 func (c *Cluster) MustShell(line string) string {
 	c.t.Helper()
 	bin := c.t.TempDir()
@@ -136,7 +136,7 @@ func (c *Cluster) MustShell(line string) string {
 		c.t.Fatal(err)
 	}
 	cmd := exec.Command("/bin/sh", "-c", line)
-	cmd.Dir = bin // no command may depend on where it is typed
+	cmd.Dir = bin // no command may depend on the working directory
 	cmd.Env = append(cmd.Environ(), "KCTL_BOOTSTRAP_SERVER="+strings.Join(c.Bootstrap(), ","),
 		"PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"))
 	out, err := cmd.CombinedOutput()

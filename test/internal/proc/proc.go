@@ -1,5 +1,7 @@
-// Package proc runs kctl as a process of its own inside a test: on addresses and a data directory that outlive a kill, so
-// that a test may kill, stop and start it as often as it likes.
+// Package proc runs brokers as child processes of a test. A Broker keeps its addresses and its data
+// directory across restarts, so a test can kill, stop and start it any number of times. A Cluster
+// groups brokers, and runs kctl commands against them. Package testcluster runs brokers in the
+// test's own process instead.
 package proc
 
 import (
@@ -24,10 +26,12 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// processTimeout is how long a broker may take to come up or to end. It is far more than it needs: the machine may be busy.
+// processTimeout is how long a broker may take to start or to exit. It is generous, because the
+// machine may be busy.
 const processTimeout = time.Minute
 
-// sharedBinary is the binary that all tests of a package share. KCTL names one that is there already.
+// sharedBinary is the kctl that all tests of a package share. The variable KCTL can name an
+// existing binary.
 type sharedBinary struct {
 	once sync.Once
 	path string
@@ -73,8 +77,8 @@ func Binary(t testing.TB) string {
 	return binary.path
 }
 
-// BinaryWithTag builds kctl with a build tag, for a test whose brokers do what ordinary ones cannot. KCTL_TAG, the tag in capitals,
-// names one that is there already.
+// BinaryWithTag builds kctl with a build tag, for a test that needs behavior which ordinary builds
+// do not have. The variable KCTL_TAG, with the tag in capitals, can name an existing binary.
 func BinaryWithTag(t testing.TB, tag string) string {
 	t.Helper()
 	if path := os.Getenv("KCTL_" + strings.ToUpper(tag)); path != "" {
@@ -94,9 +98,9 @@ type Options struct {
 	Data         string   // default: a directory of the test
 	Settings     []string // name=value, each given as --set
 	Flags        []string // further flags of serve
-	MaxOpenFiles int      // limit on open files, soft and hard; 0: the test's own
-	Clustered    bool     // it has addresses for other brokers, too
-	Binary       string   // of BinaryWithTag; default: what all tests share
+	MaxOpenFiles int      // the soft and hard open-file limit; 0 inherits the test's
+	Clustered    bool     // it also gets cluster and gossip addresses
+	Binary       string   // from BinaryWithTag; default: the shared binary
 	Env          []string // name=value, besides the test's own
 	Quiet        bool     // a failed test does not print the end of its log
 	// Addr is the address for clients of a broker whose listeners come from Flags or from a
@@ -106,24 +110,26 @@ type Options struct {
 	Namespace, Host string
 }
 
-// Broker is a kctl serve that is started, killed and stopped on the same addresses and data.
+// Broker is a `kctl serve` process that can be started, killed and stopped repeatedly, with the
+// same addresses and data.
 type Broker struct {
 	Data string
 	Addr string // for clients
 	HTTP string // for /readyz and /metrics
 	// Listeners replaces Addr as the value of --listen.
 	Listeners string
-	// Cluster and Gossip are for other brokers; empty without Options.Clustered.
+	// Cluster and Gossip are the addresses for other brokers. They are empty without
+	// Options.Clustered.
 	Cluster, Gossip string
 
 	t        testing.TB
 	o        Options
 	log      *os.File
-	logStart int // where the log of this life begins
+	logStart int // where the current process's output begins in log
 	run      *process
 }
 
-// process is one life of a broker.
+// process is one run of a broker.
 type process struct {
 	cmd   *exec.Cmd
 	ended chan struct{} // closed when it has been waited for
@@ -160,7 +166,8 @@ func New(t testing.TB, o Options) *Broker {
 	return b
 }
 
-// AllocateAddrs gives the broker a host and ports of its own; a running one keeps what it has until it is started again.
+// AllocateAddrs gives the broker its own host and ports. A running broker keeps its old ones until
+// it restarts.
 func (b *Broker) AllocateAddrs() {
 	b.t.Helper()
 	if h := b.o.Host; h != "" {
@@ -174,7 +181,7 @@ func (b *Broker) AllocateAddrs() {
 	}
 }
 
-// MoveToHost is AllocateAddrs to another Options.Namespace and Options.Host.
+// MoveToHost changes Options.Namespace and Options.Host, and then calls AllocateAddrs.
 func (b *Broker) MoveToHost(namespace, host string) {
 	b.o.Namespace, b.o.Host = namespace, host
 	b.AllocateAddrs()
@@ -216,7 +223,7 @@ func (b *Broker) command(args []string) *exec.Cmd {
 	if path == "" {
 		path = Binary(b.t)
 	}
-	if ns := b.o.Namespace; ns != "" { // ip becomes kctl: signals reach it
+	if ns := b.o.Namespace; ns != "" { // ip execs kctl, so signals reach the broker
 		return exec.Command("ip", append([]string{"netns", "exec", ns, path}, args...)...)
 	}
 	if b.o.MaxOpenFiles == 0 {
@@ -226,22 +233,24 @@ func (b *Broker) command(args []string) *exec.Cmd {
 	return exec.Command("/bin/sh", append(limited, args...)...)
 }
 
-// AddSettings adds name=value settings for the next start; the last one of a name counts.
+// AddSettings adds name=value settings, which apply when the broker is next started. If a name is
+// repeated, the last value wins.
 func (b *Broker) AddSettings(settings ...string) {
 	b.o.Settings = slices.Concat(b.o.Settings, settings)
 }
 
-// AddEnv adds name=value environment variables for the next start.
+// AddEnv adds name=value environment variables, which apply when the broker is next started.
 func (b *Broker) AddEnv(variables ...string) { b.o.Env = slices.Concat(b.o.Env, variables) }
 
-// EncryptPeers encrypts the cluster port and the gossip from the next start on. One file has the
-// broker's key and certificate, and the other the certificate of the authority.
+// EncryptPeers encrypts the cluster port and the gossip when the broker is next started. The file
+// pem has the broker's key and certificate, and the file authority has the CA certificate.
 func (b *Broker) EncryptPeers(pem, authority string) {
 	b.AddSettings("karst.cluster.tls.cert="+pem, "karst.cluster.tls.key="+pem, "karst.cluster.tls.ca="+authority,
 		"karst.gossip.key.file="+certstest.File(b.t, "MDEyMzQ1Njc4OWFiY2RlZg=="))
 }
 
-// SetFlags replaces the further flags of serve, from the next start on.
+// SetFlags replaces the additional flags of `kctl serve`. They apply when the broker is next
+// started.
 func (b *Broker) SetFlags(flags ...string) { b.o.Flags = flags }
 
 // Signal sends a signal: SIGSTOP, SIGCONT.
@@ -252,7 +261,7 @@ func (b *Broker) Signal(sig syscall.Signal) {
 	}
 }
 
-// Running tells whether there is a process.
+// Running reports whether the broker's process is running.
 func (b *Broker) Running() bool {
 	if b.run == nil {
 		return false
@@ -265,7 +274,7 @@ func (b *Broker) Running() bool {
 	}
 }
 
-// ReportedReady tells whether this life has announced that it serves clients.
+// ReportedReady reports whether the current process has logged that it serves clients.
 func (b *Broker) ReportedReady() bool { return strings.Contains(b.Log()[b.logStart:], "ready in") }
 
 // Launch starts the process and does not wait until it serves.
@@ -294,11 +303,12 @@ func (b *Broker) Start() time.Duration {
 	return time.Since(began)
 }
 
-// Await waits until ok, and fails the test when the broker ends before or takes too long.
+// Await waits until ok returns true. It fails the test if the broker exits first, or after a
+// timeout.
 func (b *Broker) Await(what string, ok func() bool) {
 	b.t.Helper()
 	testkit.Await(b.t, func() error {
-		ended := !b.Running() // asked first, because a broker may do what is awaited and then end
+		ended := !b.Running() // checked first, because a broker may meet the condition and then exit
 		if ok() {
 			return nil
 		}
@@ -315,7 +325,8 @@ func (b *Broker) PID() int { return b.run.cmd.Process.Pid }
 // Ended is closed when the process has ended.
 func (b *Broker) Ended() <-chan struct{} { return b.run.ended }
 
-// Kill ends the process at once (kill -9); nothing happens when there is none.
+// Kill sends SIGKILL and waits for the process to exit. It does nothing if the broker is not
+// running.
 func (b *Broker) Kill() {
 	if b.run == nil {
 		return
@@ -343,7 +354,8 @@ func (b *Broker) Stop() time.Duration {
 	return time.Since(began)
 }
 
-// ExpectStartFailure starts a process that must not come up, and returns what it said. extra are further flags.
+// ExpectStartFailure starts a process that must exit with an error, and returns its output. extra
+// are additional flags.
 func (b *Broker) ExpectStartFailure(extra ...string) string {
 	b.t.Helper()
 	cmd := b.Command()
@@ -364,7 +376,7 @@ func (b *Broker) ExpectStartFailure(extra ...string) string {
 	return output.String()
 }
 
-// Log is everything that the broker has written to stdout and stderr, in all its lives.
+// Log returns everything that the broker has written to stdout and stderr, across all restarts.
 func (b *Broker) Log() string {
 	b.t.Helper()
 	text, err := os.ReadFile(b.log.Name())
@@ -374,10 +386,11 @@ func (b *Broker) Log() string {
 	return string(text)
 }
 
-// httpClient asks a broker that may be stuck.
+// httpClient has a timeout, because a broker may be stuck.
 var httpClient = &http.Client{Timeout: processTimeout}
 
-// Readyz asks /readyz: its status, 0 while nobody answers, and its body.
+// Readyz requests /readyz, and returns the status and the body. The status is 0 if there is no
+// response.
 func (b *Broker) Readyz() (int, string) {
 	r, err := httpClient.Get("http://" + b.HTTP + "/readyz")
 	if err != nil {
@@ -429,7 +442,7 @@ func (b *Broker) OpenFDs() int {
 	return len(entries)
 }
 
-// MemoryStat is a line of /proc/PID/status in bytes: VmRSS, RssAnon, VmHWM.
+// MemoryStat returns a field of /proc/PID/status in bytes, such as VmRSS, RssAnon or VmHWM.
 func (b *Broker) MemoryStat(field string) int64 {
 	b.t.Helper()
 	testkit.NeedsLinux(b.t)
@@ -450,7 +463,7 @@ func (b *Broker) MemoryStat(field string) int64 {
 	return 0
 }
 
-// AwaitExit waits until the process ends by itself, and returns its exit status.
+// AwaitExit waits until the process exits on its own, and returns its exit status.
 func (b *Broker) AwaitExit() int {
 	b.t.Helper()
 	select {

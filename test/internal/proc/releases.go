@@ -105,11 +105,11 @@ func EachRelease(t *testing.T, test func(t *testing.T, released string, level in
 	}
 }
 
-// SetBinary replaces the broker's binary from the next start on.
+// SetBinary replaces the binary with which the broker is next started.
 func (b *Broker) SetBinary(path string) { b.o.Binary = path }
 
-// SetBinary replaces the binary of all brokers from their next start on, and the kctl that the
-// cluster's methods run. The kctl of this build does not support older releases than the previous.
+// SetBinary replaces the binary with which all brokers are next started, and the kctl that the
+// cluster's methods run. The kctl of this build supports no release older than the previous one.
 func (c *Cluster) SetBinary(path string) {
 	c.kctl = path
 	for _, b := range c.Brokers {

@@ -12,7 +12,7 @@ import (
 // event is a line of `go test -json`.
 type event struct{ Action, Package, Test, Output string }
 
-// slowMark begins the reason that testkit.Slow gives.
+// slowMark is the prefix of the skip reason from testkit.Slow.
 const slowMark = "slow: "
 
 // tally counts top-level tests. It keeps what each has printed until its result is known.
@@ -54,8 +54,8 @@ func (t *tally) handleEvent(e event) {
 	}
 }
 
-// end shows or drops what a test printed. A package shows all that is left: its result, and the
-// output of tests that a panic or a time-out ended.
+// end prints or discards a test's output. For a package, it prints all remaining output: the
+// package's result, and the output of tests that a panic or a timeout ended.
 func (t *tally) end(e event) {
 	var text strings.Builder
 	t.printed[e.Package] = slices.DeleteFunc(t.printed[e.Package], func(line event) bool {

@@ -21,7 +21,7 @@ type Broker struct {
 	Data     string      // karst.data
 	Settings []string    // "name=value"; of two with one name, the later wins
 	Disk     *vfs.Mem    // nil with OnDisk
-	FaultyFS *vfs.Faulty // the broker's way to Disk; a kill replaces it
+	FaultyFS *vfs.Faulty // wraps Disk to inject faults; a kill replaces it
 
 	world   *world
 	options node.Options
@@ -29,7 +29,7 @@ type Broker struct {
 	run     atomic.Pointer[run] // the last one
 }
 
-// run is what a process would be: a broker from its start to its end.
+// run is the equivalent of a process: a broker from its startup to its exit.
 type run struct {
 	node    *node.Node
 	process *memnet.Process
@@ -141,7 +141,7 @@ func (b *Broker) Running() bool {
 	}
 }
 
-// Stop shuts the broker down in order, if it runs.
+// Stop shuts the broker down cleanly, if it is running.
 func (b *Broker) Stop() {
 	b.world.t.Helper()
 	if err := b.TryStop(); err != nil {
@@ -171,11 +171,11 @@ func (b *Broker) Restart() {
 	b.world.StartBrokers(b)
 }
 
-// Kill ends brokers at the same moment, as kill -9 does. For a power cut, call PowerLoss or
-// LoseUnsynced on their disks afterwards.
+// Kill stops the brokers at the same moment, like kill -9. To simulate a power loss, call PowerLoss
+// or LoseUnsynced on their disks afterwards.
 //
-// Goroutines cannot be killed, so the brokers still shut down. Their disks stall and their sockets
-// close first, so that they can neither sync their logs nor hand their partitions over.
+// Goroutines cannot be killed, so the brokers still run their shutdown. Their disks stall and their
+// sockets close first, so that they can neither sync their logs nor transfer their leaderships.
 func (w *world) Kill(brokers ...*Broker) {
 	crashed := make(chan struct{})
 	var processes []*memnet.Process

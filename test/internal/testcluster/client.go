@@ -54,7 +54,7 @@ func (c *Cluster) ClientOptions(opts ...kgo.Opt) []kgo.Opt {
 	}, c.DialOptions(), c.AuthOptions, opts)
 }
 
-// DialOptions returns the options without which a client cannot connect to the brokers' addresses.
+// DialOptions returns the options that a client needs to connect to the brokers' addresses.
 func (c *Cluster) DialOptions() []kgo.Opt {
 	if !inMemory(c.Brokers[0].Addr) {
 		return nil
@@ -113,9 +113,9 @@ func (c *Cluster) Metric(broker int, name, label string) (sum float64) {
 	return sum
 }
 
-// AwaitImage waits until every running broker acts on the newest metadata that any of them has. A
-// change of a topic or a setting is acknowledged when the broker that got the request acts on it,
-// so a single broker needs no wait.
+// AwaitImage waits until every running broker has applied the newest metadata image that any of
+// them has. A broker acknowledges a change of a topic or a setting only after it has applied the
+// change itself, so a single broker needs no wait.
 func (c *Cluster) AwaitImage() {
 	c.T.Helper()
 	if len(c.Brokers) == 1 {
@@ -132,8 +132,9 @@ func (c *Cluster) AwaitImage() {
 			if imageOf(i) < newest {
 				return fmt.Errorf("broker %d lacks image %v", i+1, newest)
 			}
-			// No metric shows whether the broker's replicas have applied that image. A request to
-			// reassign no partition changes nothing, and is answered when they have.
+			// No metric shows whether the broker's replicas have applied that image. An empty
+			// reassignment request changes nothing, and the broker responds to it only when they
+			// have.
 			_, err := kmsg.NewPtrAlterPartitionAssignmentsRequest().RequestWith(ctx, c.Client.SeedBrokers()[i])
 			return err
 		})

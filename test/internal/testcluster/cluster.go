@@ -1,13 +1,13 @@
-// Package testcluster runs whole brokers in the test's own process, with the real Raft, gossip, codecs,
-// storage, coordinators and health. Package proc runs brokers as processes.
+// Package testcluster runs complete brokers in the test's own process, with the real Raft, gossip,
+// codecs, storage, coordinators and health checks. Package proc runs brokers as separate processes.
 //
-// Unless an Option says otherwise, the brokers have default settings, and their network and their
-// logs are in memory, so that a test can cut them off, fill their disks and take their power. The
-// metadata log is in a real directory, because bbolt needs one. It is always synced, so a power cut
-// would take nothing from it.
+// By default, the brokers have default settings, and their network and their logs are in memory. A
+// test can therefore isolate them, fill their disks and simulate a power loss. The metadata log is
+// in a real directory, because bbolt needs one. It is always synced, so a power loss would not
+// affect it.
 //
-// The brokers run on the real clock, except in a RunInBubble, which needs the build tag virtualclock.
-// Leap moves their wall clocks in both cases.
+// The brokers use the real clock, except inside RunInBubble, which needs the build tag
+// virtualclock. AdvanceWallClock shifts their wall clocks in both cases.
 package testcluster
 
 import (
@@ -27,8 +27,8 @@ import (
 	"github.com/karstlog/karst/test/internal/memnet"
 )
 
-// Cluster is running brokers and a client of them. Its methods fail the test on any error that
-// they do not return. A copy with another T serves a subtest.
+// Cluster is a set of running brokers with a connected client. Its methods fail the test on any
+// error that they do not return. To use it in a subtest, copy it and replace T.
 type Cluster struct {
 	T           *testing.T
 	Brokers     []*Broker    // broker n is at n-1
@@ -47,8 +47,8 @@ type world struct {
 	clockOffset atomic.Int64 // of the wall clocks, as a time.Duration
 }
 
-// Start starts n brokers, and connects a client without a login. Later options win. Broker 1 founds
-// the cluster. The brokers must stop without an error when the test ends.
+// Start starts n brokers, and connects an unauthenticated client. Later options override earlier
+// ones. Broker 1 bootstraps the cluster. The brokers must stop without an error when the test ends.
 func Start(t *testing.T, n int, opts ...Option) Cluster {
 	t.Helper()
 	c := Cluster{T: t, world: &world{t: t, size: n, net: memnet.New(latency)}}
@@ -72,8 +72,8 @@ func Start(t *testing.T, n int, opts ...Option) Cluster {
 // Wall reads the brokers' wall clock.
 func (w *world) Wall() time.Time { return time.Now().Add(time.Duration(w.clockOffset.Load())) }
 
-// AdvanceWallClock moves the brokers' wall clock, but no timer. They take up to an hour at once for time that
-// has passed, and more for a wrong clock.
+// AdvanceWallClock shifts the brokers' wall clock, but affects no timer. Brokers treat a single
+// jump of up to an hour as elapsed time, and a larger one as a wrong clock.
 func (w *world) AdvanceWallClock(d time.Duration) { w.clockOffset.Add(int64(d)) }
 
 // AwaitBrokers waits until each broker lists all of them, and the quorum has all its voters.

@@ -12,10 +12,12 @@ import (
 )
 
 const (
-	// The hosts in memory look like loopback addresses, so that brokers want no TLS between them.
+	// The in-memory hosts have loopback addresses, so that brokers do not require TLS between each
+	// other.
 	subnet     = "127.0.255."
 	clientHost = subnet + "100"
-	// Without a latency, a client that retries at once would keep the virtual clock from advancing.
+	// Without latency, a client that retries immediately would keep the virtual clock from
+	// advancing.
 	latency = 250 * time.Microsecond
 )
 

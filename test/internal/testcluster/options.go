@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// Option prepares each broker before its first start.
+// Option configures each broker before it is first started.
 type Option func(*Broker)
 
 // Set gives the brokers settings, as "name=value" pairs.
@@ -22,7 +22,7 @@ func Set(pairs ...string) Option {
 	return func(b *Broker) { b.Settings = append(b.Settings, pairs...) }
 }
 
-// Combine makes one option of several.
+// Combine returns an option that applies all of opts.
 func Combine(opts ...Option) Option {
 	return func(b *Broker) {
 		for _, opt := range opts {
@@ -41,12 +41,12 @@ func ParseSettings(pairs ...string) map[string]string {
 	return values
 }
 
-// Loopback serves clients on a real port, which kctl, a mirror and foreign programs need. A real
+// Loopback serves clients on a real port, which kctl, a mirror and external programs need. A real
 // socket stops the virtual clock.
 func Loopback(b *Broker) { b.Addr = testkit.ReserveAddr(b.world.t, "127.0.0.1") }
 
-// Lightweight is for tests of features rather than of faults. The metadata log is in memory too, and
-// groups form at once.
+// Lightweight is for tests of features rather than of faults. It keeps the metadata log in memory
+// too, and groups have no initial rebalance delay.
 func Lightweight(b *Broker) {
 	b.options.InMemory = true
 	b.Settings = append(b.Settings, "offsets.topic.num.partitions=2",
@@ -70,12 +70,12 @@ type topic struct {
 	pairs      []string
 }
 
-// Topic has Start call CreateTopic.
+// Topic makes Start create a topic with CreateTopic.
 func Topic(name string, partitions int32, pairs ...string) Option {
 	return func(b *Broker) { b.topics = append(b.topics, topic{name, partitions, pairs}) }
 }
 
-// Clock replaces the wall clock that AdvanceWallClock moves.
+// Clock replaces the brokers' wall clock. AdvanceWallClock has no effect on the replacement.
 func Clock(now func() time.Time) Option { return func(b *Broker) { b.options.Wall = now } }
 
 // Logs writes each line of the brokers' logs to w.
@@ -84,12 +84,12 @@ func Logs(w io.Writer) Option {
 	return func(b *Broker) { b.options.Logger = slog.New(handler).With("broker", b.ID) }
 }
 
-// WrapAPI replaces each handler of clients' requests.
+// WrapAPI wraps each handler of client requests.
 func WrapAPI(wrap func(protocol.API) protocol.API) Option {
 	return func(b *Broker) { b.options.WrapAPI = wrap }
 }
 
-// Webhook serves the brokers' webhook on the network in memory.
+// Webhook serves the brokers' alert webhook on the in-memory network.
 func Webhook(h http.Handler) Option {
 	const addr = clientHost + ":8080"
 	return func(b *Broker) {

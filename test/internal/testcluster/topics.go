@@ -30,7 +30,7 @@ func (c *Cluster) AlterConfigs(topic string, pairs ...string) {
 	c.Must(c.TryAlterConfigs(topic, pairs...))
 }
 
-// TryAlterConfigs is AlterConfigs for a change that may be refused.
+// TryAlterConfigs is AlterConfigs for a change that may be rejected.
 func (c *Cluster) TryAlterConfigs(topic string, pairs ...string) (err error) {
 	c.T.Helper()
 	var changes []kadm.AlterConfig

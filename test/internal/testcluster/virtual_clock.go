@@ -44,7 +44,8 @@ func RunInBubble(t *testing.T, test func(*testing.T)) {
 	})
 }
 
-// watchVirtualClock runs outside the bubble, and ends the process with all stacks if the clock inside stands still.
+// watchVirtualClock runs outside the bubble. If the virtual clock stops advancing, it ends the
+// process with a dump of all stacks.
 func watchVirtualClock(ctx context.Context, seconds *atomic.Int64) {
 	for last := int64(-1); timeutil.Sleep(ctx.Done(), 3*time.Minute); last = seconds.Load() {
 		if seconds.Load() == last {

@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/test/internal/check"
 )
 
-// Producer is one client that writes. It belongs to one goroutine, and is of no use after an error.
+// Producer is a client whose writes are recorded in the history. It is not safe for concurrent use,
+// and is unusable after an error.
 type Producer struct {
 	load          *Load
 	client        *kgo.Client
@@ -20,8 +21,8 @@ type Producer struct {
 	txn           check.Txn // the open one
 }
 
-// NewProducer returns a producer that is held to the guarantees of its options. Its records fail
-// when ctx ends.
+// NewProducer returns a producer whose writes are checked against the guarantees of its options.
+// Its records fail when ctx ends.
 func (l *Load) NewProducer(ctx context.Context, process int, options ...kgo.Opt) *Producer {
 	cl := l.Client(options...)
 	p := &Producer{load: l, client: cl, closeClient: sync.OnceFunc(cl.Close), sender: check.Write{
@@ -39,8 +40,8 @@ func (l *Load) NewProducer(ctx context.Context, process int, options ...kgo.Opt)
 // InTransaction reports whether a transaction is open.
 func (p *Producer) InTransaction() bool { return p.txn.ID != 0 }
 
-// Write sends records and waits for their answers. A transactional producer begins a transaction,
-// unless it has one.
+// Write sends records and waits for their responses. A transactional producer begins a transaction,
+// unless one is open.
 func (p *Producer) Write(ctx context.Context, records ...*kgo.Record) error {
 	if p.transactional && !p.InTransaction() {
 		p.txn = check.Txn{ID: p.load.ids.Add(1), Process: p.sender.Process, Invoke: p.load.Now(), Outcome: check.Unknown}
@@ -82,7 +83,7 @@ func (p *Producer) recordTxn() {
 }
 
 // Stream starts a producer that writes to the partitions of a topic in turn, until the load stops.
-// pace is the time between two records. With 0, only the client's buffer holds it back.
+// interval is the time between two records. With 0, only the client's buffer limits the rate.
 func (l *Load) Stream(topic string, partitions int32, interval time.Duration, options ...kgo.Opt) {
 	test := l.T.Context()
 	p := l.NewProducer(test, l.NewProcess(), options...)

@@ -14,8 +14,8 @@ import (
 )
 
 // Transactor writes numbered transactions, and aborts every third. Each has a record for every
-// partition of its topics, with one of seven keys, and with the number as its header. After an error
-// a new producer goes on, whose records must follow those of the old one.
+// partition of its topics, with one of seven keys, and with the number as its header. After an
+// error it continues with a new producer, whose records must follow those of the old one.
 type Transactor struct {
 	*Load
 	Topics     []string
@@ -33,7 +33,8 @@ type Transactor struct {
 	committed []int
 }
 
-// Next runs one transaction, and reports whether it is committed. more is like the result of ExtraRecords.
+// Next runs one transaction, and reports whether it is committed. The records in more are treated
+// like those from ExtraRecords.
 func (x *Transactor) Next(more ...*kgo.Record) (committed bool, err error) {
 	x.turn.Lock()
 	defer x.turn.Unlock()
@@ -96,7 +97,8 @@ func (x *Transactor) SwitchCluster(seeds []string) {
 	x.Seeds = seeds
 }
 
-// Run goes on until n transactions have ended without an error. Then none is open.
+// Run retries until n transactions have ended without an error. No transaction is open when it
+// returns.
 func (x *Transactor) Run(n int) {
 	x.T.Helper()
 	testkit.Await(x.T, func() error {
@@ -129,7 +131,8 @@ func (x *Transactor) AwaitCommits(n int64) {
 	})
 }
 
-// Suspend keeps the next transaction waiting until release. It returns the numbers of those committed.
+// Suspend blocks the next transaction until release is called. It returns the numbers of the
+// committed transactions.
 func (x *Transactor) Suspend() (committed []int, release func()) {
 	x.turn.Lock()
 	return x.committed, x.turn.Unlock

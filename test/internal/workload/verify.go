@@ -17,10 +17,10 @@ import (
 	"github.com/karstlog/karst/test/internal/check"
 )
 
-// Logs are partitions as a reader at read_committed has found them.
+// Logs are the contents of partitions, as read by a read_committed consumer.
 type Logs map[check.Partition][]check.Entry
 
-// Add appends records. A damaged one fails the test.
+// Add appends records. A corrupt record fails the test.
 func (logs Logs) Add(t testing.TB, records ...*kgo.Record) {
 	for _, r := range records {
 		p := check.Partition{Topic: r.Topic, Index: r.Partition}
@@ -50,14 +50,15 @@ func (l *Load) Read(topics ...string) Logs {
 				logs.Add(l.T, r)
 			}
 		}
-		if reached(next, ends) { // a request that had no answer may have arrived meanwhile
+		if reached(next, ends) { // a request without a response may have arrived meanwhile
 			ends = l.ends(cl, topics)
 		}
 	}
 	return logs
 }
 
-// poll waits a minute for records. It bears only timeouts, which some tests keep very short.
+// poll waits up to a minute for records. It retries only after network timeouts, which some tests
+// keep very short.
 func (l *Load) poll(cl *kgo.Client) ([]*kgo.Record, error) {
 	ctx, cancel := context.WithTimeout(l.T.Context(), time.Minute)
 	defer cancel()
@@ -96,7 +97,7 @@ func reached(next, ends map[check.Partition]int64) bool {
 	return true
 }
 
-// History returns all that was noted so far, without the final logs.
+// History returns everything that was recorded so far, without the final logs.
 func (l *Load) History() check.History {
 	h, _ := l.Recorder.History() // only a recorder with a file can fail
 	h.End = l.Now()
@@ -114,7 +115,8 @@ func (l *Load) ReadBack() check.History {
 	return h
 }
 
-// Verify stops the load, and judges what a client finds that knows only these brokers.
+// Verify stops the load, reads the topics back with the given brokers as the only bootstrap
+// servers, and checks the history.
 func (l *Load) Verify(seeds ...string) {
 	l.T.Helper()
 	l.Stop()
@@ -122,7 +124,7 @@ func (l *Load) Verify(seeds ...string) {
 	CheckHistory(l.T, l.ReadBack())
 }
 
-// CheckHistory fails the test unless check.All finds nothing, and something was acknowledged.
+// CheckHistory fails the test if check.All finds an anomaly, or if no write was acknowledged.
 func CheckHistory(t testing.TB, h check.History) {
 	t.Helper()
 	ReportAnomalies(t, check.All(h))
@@ -132,7 +134,7 @@ func CheckHistory(t testing.TB, h check.History) {
 	t.Logf("%d records, %d transactions and %d reads are judged", len(h.Writes), len(h.Txns), len(h.Reads))
 }
 
-// ReportAnomalies fails the test with the first of some anomalies.
+// ReportAnomalies fails the test with the first 20 anomalies.
 func ReportAnomalies(t testing.TB, found []check.Anomaly) {
 	t.Helper()
 	for i, a := range found[:min(len(found), 20)] {

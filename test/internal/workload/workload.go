@@ -1,8 +1,8 @@
-// Package workload writes to the brokers of a test, notes what each producer was told, and gives
-// that history to package check. Every record has a number of its own as its value.
+// Package workload produces records to the brokers of a test, records the outcome of each write,
+// and passes that history to package check. Every record has a unique number as its value.
 //
-// Stream writes without waiting for answers, a Transactor writes whole transactions, and a Producer
-// takes single steps. Verify reads the topics, and judges them.
+// Load.Stream writes without waiting for responses, a Transactor writes whole transactions, and a
+// Producer performs single operations. Load.Verify reads the topics back and checks them.
 package workload
 
 import (
@@ -21,7 +21,7 @@ import (
 	"github.com/karstlog/karst/test/internal/check"
 )
 
-// Load is clients at work, and the history of what they did and saw.
+// Load is a set of running clients, and the history of their operations.
 type Load struct {
 	T        testing.TB
 	Seeds    []string  // for the clients that are made from now on
@@ -59,8 +59,9 @@ func (l *Load) Now() time.Duration { return time.Since(l.Began) }
 // NewProcess returns the number under which one more client appears in the history.
 func (l *Load) NewProcess() int { return int(l.ids.Add(1)) }
 
-// Client returns a client that produces at once, to the partition that a record names. The caller
-// closes it. Invalid options panic, because any goroutine may call this.
+// Client returns a client that produces without lingering, to the partition that a record names.
+// The caller closes it. Invalid options cause a panic instead of a test failure, because any
+// goroutine may call this method.
 func (l *Load) Client(more ...kgo.Opt) *kgo.Client {
 	cl, err := kgo.NewClient(slices.Concat([]kgo.Opt{
 		kgo.SeedBrokers(l.Seeds...), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
@@ -75,14 +76,14 @@ func (l *Load) Client(more ...kgo.Opt) *kgo.Client {
 // Go runs a client in the background. Its context ends when the load stops.
 func (l *Load) Go(work func(context.Context)) { l.running.Go(func() { work(l.stopped) }) }
 
-// Stop ends the clients in the background, and waits for their last answers.
+// Stop ends the background clients, and waits for their last responses.
 func (l *Load) Stop() {
 	l.stop()
 	l.running.Wait()
 }
 
-// Send gives a record the next value, produces it, and calls done with the outcome. w says who sends
-// it, and with which guarantees.
+// Send gives a record the next value, produces it, and calls done with the outcome. w identifies
+// the producer and its guarantees.
 func (l *Load) Send(ctx context.Context, cl *kgo.Client, w check.Write, r *kgo.Record, done func(*kgo.Record, error)) {
 	w.Value, w.Partition = l.ids.Add(1), check.Partition{Topic: r.Topic, Index: r.Partition}
 	w.Seq, w.Invoke, w.Outcome, w.Offset = w.Value, l.Now(), check.Unknown, -1

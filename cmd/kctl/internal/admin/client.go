@@ -1,4 +1,12 @@
-// Package admin is kctl's client: connection settings, login, and queries about topics, offsets and configs.
+// Package admin connects kctl's commands to a cluster.
+//
+// [LoadProperties] merges the client properties from the profile, the client file, the environment
+// and the command line. [ChooseTarget] selects the bootstrap addresses. [Connect] and [Open] then
+// set up TLS and SASL and return a [Client], which embeds the ops.Client that implements the
+// operations. A project's .kctl.yaml may use only the secrets in its own directory; see
+// [UntrustedFile].
+//
+// The package also has the flags and argument parsers that several commands share.
 package admin
 
 import (
@@ -61,8 +69,8 @@ type Client struct {
 	Props   *Properties
 	opts    []kgo.Opt
 	dialer  *dialer
-	profile string              // whose cluster this is; empty: none
-	split   health.SplitCluster // of the seeds, when the client was opened
+	profile string              // the profile that selected this cluster, if any
+	split   health.SplitCluster // set if the seeds belonged to different clusters at connect time
 	// warnIfStale is called by Close. It is nil if the command needs no such warning.
 	warnIfStale func()
 
@@ -80,7 +88,7 @@ type connectOptions struct {
 	writes            bool
 }
 
-// With adds options of franz-go to this client, but not to those derived from it.
+// With adds franz-go options to this client, but not to the clients derived from it.
 func With(opts ...kgo.Opt) Option {
 	return func(o *connectOptions) { o.extra = append(o.extra, opts...) }
 }
@@ -91,20 +99,21 @@ func WithoutPing(o *connectOptions) { o.noPing = true }
 // WithoutBrokers is the Option for commands that need only the settings, and send no request.
 func WithoutBrokers(o *connectOptions) { o.noPing, o.noBrokers = true, true }
 
-// WithoutClusterWarnings turns off the warnings that the seeds belong to several clusters or that the
-// cluster has no controller. It is for commands that report these problems in their own result.
+// WithoutClusterWarnings turns off the warnings that the seeds belong to several clusters or that
+// the cluster has no controller. It is for commands that report these problems in their own result.
 func WithoutClusterWarnings(o *connectOptions) { o.noClusterWarnings = true }
 
-// ForWriting is the Option for commands that write records or offsets. At a terminal they name their
-// profile first, as all commands that make a change do.
+// ForWriting is the Option for commands that write records or offsets. At a terminal they first
+// print which profile they use, as all mutating commands do.
 func ForWriting(o *connectOptions) { o.writes = true }
 
-// Connect opens a client from the command's connection flags and checks that a broker answers.
+// Connect opens a client from the command's connection flags and checks that a broker responds.
 //
-// Every command connects here, so this is where all of them get two warnings. Seeds of different
-// clusters are named at once, and only the first cluster is used, so that records are not spread by
-// chance. A missing controller is named by Close, when the command has read what it shows: that
-// marks its figures as old, or gives the cause of its error.
+// Every command connects here, so this is the one place that issues two warnings. If the seeds
+// belong to different clusters, Connect warns immediately and uses only the first cluster, so that
+// records are not spread randomly across clusters. If the cluster has no controller, Close warns,
+// after the command has read its data. That warning marks the command's output as stale, or
+// explains its error.
 func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) {
 	var o connectOptions
 	for _, apply := range options {
@@ -143,8 +152,9 @@ func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) 
 	return l, nil
 }
 
-// ping checks that a broker answers. Kafka's tools wait for one that is starting until their timeout,
-// as the originals do, because compose files start them together with the brokers.
+// ping checks that a broker responds. Like the originals, the Kafka-compatible tools keep retrying
+// until their timeout while a broker is starting, because Compose files start them together with
+// the brokers.
 func (l *Client) ping(c *cli.Context) error {
 	waits := func(err error) bool {
 		if errors.Is(err, clientauth.RateLimitError{}) {
@@ -199,7 +209,8 @@ func (l *Client) chooseSeeds(ctx context.Context, o connectOptions) []string {
 	return seeds
 }
 
-// Open is Connect with a context that ends after --timeout. closeClient releases both.
+// Open is like Connect, and also returns a context that expires after --timeout. closeClient
+// releases both.
 func Open(s *ui.Session, c *cli.Context, options ...Option) (l *Client, ctx context.Context, closeClient func(), err error) {
 	if l, err = Connect(s, c, options...); err != nil {
 		return nil, nil, nil, err
@@ -215,8 +226,8 @@ func (l *Client) derive(extra ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(slices.Concat(l.opts, extra)...)
 }
 
-// responsiveSeeds leaves out seeds that accept connections but do not answer, such as a suspended broker.
-// If none answers it returns all, so that the first request reports the cause.
+// responsiveSeeds filters out seeds that accept connections but do not respond, such as a suspended
+// broker. If none responds it returns all, so that the first request reports the cause.
 func (l *Client) responsiveSeeds(ctx context.Context) []string {
 	if len(l.Seeds) == 1 {
 		l.dialer.skipProbeFor(l.Seeds...)
@@ -237,7 +248,7 @@ func (l *Client) responsiveSeeds(ctx context.Context) []string {
 	for range l.Seeds {
 		if i := <-results; i >= 0 {
 			responsive = append(responsive, l.Seeds[i])
-			time.AfterFunc(20*time.Millisecond, cancel) // the others may be as quick
+			time.AfterFunc(20*time.Millisecond, cancel) // a short grace period for the other seeds
 		}
 	}
 	if len(responsive) == 0 {
@@ -272,7 +283,7 @@ func clientFromFlags(s *ui.Session, c *cli.Context) (*Client, error) {
 	l.profile = target.Profile.Name
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(l.Seeds...),
-		kgo.MaxVersions(nil), // the newest that both sides know, also of keys that are not Kafka's
+		kgo.MaxVersions(nil), // use the newest common version, including for Karst's private APIs
 		kgo.SoftwareNameAndVersion("kctl", SoftwareVersion(s)),
 		kgo.ClientID("kctl"),
 		kgo.RequestRetries(5),
@@ -288,7 +299,8 @@ func clientFromFlags(s *ui.Session, c *cli.Context) (*Client, error) {
 	return l, nil
 }
 
-// SoftwareVersion is the version in the form that ApiVersions allows (KIP-511).
+// SoftwareVersion returns kctl's version, restricted to the characters that ApiVersions allows
+// (KIP-511).
 func SoftwareVersion(s *ui.Session) string {
 	v := strings.Map(func(r rune) rune {
 		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '.' || r == '-' {
@@ -299,7 +311,7 @@ func SoftwareVersion(s *ui.Session) string {
 	return strings.Trim(v, ".-")
 }
 
-// Close warns if the cluster has no controller, and ends the connections.
+// Close warns if the cluster has no controller, and closes the connections.
 func (l *Client) Close() {
 	if l.warnIfStale != nil {
 		l.warnIfStale()
@@ -307,7 +319,7 @@ func (l *Client) Close() {
 	l.Kafka.Close()
 }
 
-// WithTimeout is the command's context bounded by --timeout.
+// WithTimeout returns the command's context, limited by --timeout.
 func (l *Client) WithTimeout(c *cli.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(c.Context, l.Timeout)
 }

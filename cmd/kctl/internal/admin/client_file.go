@@ -18,10 +18,11 @@ import (
 	"github.com/karstlog/karst/internal/util/properties"
 )
 
-// A client file was written for a Java client or for librdkafka, and must mean here what it means
-// there. The two differ in the names of properties and in backslashes; only Java has config providers.
+// A client file was written for a Java client or for librdkafka, and kctl must interpret it as that
+// client would. The two formats differ in property names and in the handling of backslashes, and
+// only Java has config providers.
 
-// propertyAliases maps librdkafka's other names to the ones that kctl reads.
+// propertyAliases maps librdkafka's alternative property names to the ones that kctl reads.
 var propertyAliases = map[string]string{
 	"metadata.broker.list":     "bootstrap.servers",
 	"sasl.mechanisms":          "sasl.mechanism",
@@ -100,7 +101,7 @@ func parseClientFile(s *ui.Session, file, text string) (map[string]string, error
 	return ResolveClientLines(s, file, lines)
 }
 
-// ParseClientLines parses a file of a Java client or of librdkafka.
+// ParseClientLines parses the configuration file of a Java client or of librdkafka.
 func ParseClientLines(text string) ([]properties.Property, error) {
 	lines, err := properties.ParseMixed(text, isLibrdkafkaOnly)
 	if err != nil {
@@ -109,15 +110,15 @@ func ParseClientLines(text string) ([]properties.Property, error) {
 	// Java and librdkafka treat backslashes differently. A password property that both know is
 	// parsed in the syntax that the file's other properties suggest.
 	if slices.ContainsFunc(lines, func(l properties.Property) bool { return isLibrdkafkaOnly(l.Name) }) {
-		lines, _ = properties.ParseMixed(text, func(name string) bool { // it fails on fewer lines
+		lines, _ = properties.ParseMixed(text, func(name string) bool { // cannot fail if the first parse did not
 			return isLibrdkafkaOnly(name) || strings.HasSuffix(name, ".password")
 		})
 	}
 	return lines, nil
 }
 
-// ResolveClientLines returns the properties in a file's lines, keyed by PropertyName, with references to
-// config providers resolved. It warns of unknown properties.
+// ResolveClientLines returns the properties in a file's lines, keyed by PropertyName, with
+// references to config providers resolved. It warns of unknown properties.
 func ResolveClientLines(s *ui.Session, file string, lines []properties.Property) (map[string]string, error) {
 	values, ownName := map[string]string{}, map[string]bool{}
 	for _, l := range properties.Mask(lines, func(name string) bool {
@@ -148,8 +149,8 @@ func ResolveClientLines(s *ui.Session, file string, lines []properties.Property)
 	return values, resolveProviders(s, values)
 }
 
-// holdsMisplacedSecret reports whether the value of a property that is no secret seems to contain
-// a key or a password. Errors quote such values, and would reveal the secret.
+// holdsMisplacedSecret reports whether the value of a non-secret property seems to contain a key or
+// a password. Errors quote such values, and would reveal the secret.
 func holdsMisplacedSecret(name, value string) bool {
 	_, read := ClientProperties[name]
 	secret := ops.LooksSecret(name) || slices.Contains([]string{
@@ -171,9 +172,9 @@ var (
 	addressValue = lazyregexp.New(`[\w.\]-]:\d{2,5}["',;]*$`)
 )
 
-// checkFileAddress is for a client file without a usable bootstrap.servers. It refuses a file
-// that seems to name brokers in another way, because kctl would otherwise use the default
-// address or the current profile, which may be another cluster.
+// checkFileAddress is for a client file without a usable bootstrap.servers. It rejects a file that
+// seems to specify brokers in another way, because kctl would otherwise use the default address or
+// the current profile, which may be another cluster.
 func checkFileAddress(file string, values map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		if addressName().MatchString(name) && !strings.Contains(name, "rebootstrap") ||

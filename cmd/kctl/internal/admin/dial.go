@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// probeTimeout is how long a broker may take to answer a probe.
+	// probeTimeout is how long a broker may take to respond to a probe.
 	probeTimeout = 3 * time.Second
 	// unresponsiveFor is how long a broker counts as unresponsive after a probe timed out.
 	unresponsiveFor = 3 * time.Second
@@ -30,9 +30,9 @@ const (
 // their timeout. A failed probe becomes a dial error, which makes the client try another broker.
 type dialer struct {
 	plain       net.Dialer
-	tls         *tls.Config // nil: none
+	tls         *tls.Config // nil: no TLS
 	timeout     time.Duration
-	rateLimited atomic.Bool // a login has waited for a limit on new connections
+	rateLimited atomic.Bool // authentication was delayed by the broker's connection rate limit
 
 	mu struct {
 		sync.Mutex
@@ -112,8 +112,8 @@ func (d *dialer) probe(parent context.Context, network, addr string) error {
 	return err
 }
 
-// sendAPIVersions sends an ApiVersions request and discards the response. Any response proves that
-// the broker runs.
+// sendAPIVersions sends an ApiVersions request and discards the response. Any response shows that
+// the broker is running.
 func sendAPIVersions(conn net.Conn) error {
 	c := rawconn.Conn{Conn: conn, ClientID: "kctl"}
 	if _, err := c.Write(c.AppendRequest(nil, kmsg.NewPtrApiVersionsRequest())); err != nil {

@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// unresponsivePort is a port that takes connections and answers nothing, as that of a stopped process; it counts them.
+// unresponsivePort opens a port that accepts connections but never responds, like that of a
+// suspended process. It counts the connections.
 func unresponsivePort(t *testing.T) (addr string, taken *atomic.Int32) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -35,7 +36,7 @@ func unresponsivePort(t *testing.T) (addr string, taken *atomic.Int32) {
 	return l.Addr().String(), taken
 }
 
-// TestUnresponsiveBrokerCausesDialError, so that a client turns to another broker instead of waiting for an answer.
+// The dial must fail, so that the client tries another broker instead of waiting for a response.
 func TestUnresponsiveBrokerCausesDialError(t *testing.T) {
 	silent, taken := unresponsivePort(t)
 	d := newDialer(time.Minute, nil)
@@ -63,7 +64,7 @@ func TestUnresponsiveBrokerCausesDialError(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	for range 4 { // any broker may answer, and the client begins with either
+	for range 4 { // the client may start with either broker
 		if _, err := kmsg.NewPtrMetadataRequest().RequestWith(context.Background(), cl); err != nil {
 			t.Error(err)
 		}
@@ -73,7 +74,7 @@ func TestUnresponsiveBrokerCausesDialError(t *testing.T) {
 	}
 }
 
-// TestOnlySeedIsNotProbed: the only address that was given is all there is.
+// If only one address is given, there is no other broker to try, so a probe is pointless.
 func TestOnlySeedIsNotProbed(t *testing.T) {
 	silent, _ := unresponsivePort(t)
 	d := newDialer(time.Minute, nil)

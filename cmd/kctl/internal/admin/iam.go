@@ -13,8 +13,9 @@ import (
 	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
-// addIAM takes the options of MSK's login module. It refuses all others that could choose an
-// identity, since the login would otherwise be made as somebody else.
+// addIAM applies the options of MSK's login module. It rejects any option that it does not know,
+// because such an option could select an identity, and kctl would then authenticate as somebody
+// else.
 func (p *Properties) addIAM(auth clientauth.Settings, jaas map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(jaas)) {
 		switch name {
@@ -37,8 +38,8 @@ func (p *Properties) addIAM(auth clientauth.Settings, jaas map[string]string) er
 	return nil
 }
 
-// iam returns the mechanism for kctl's own login. It gets the first credentials at once, so that a
-// failure shows here and not in the client's retries.
+// iam returns the IAM mechanism for kctl's own connections. It fetches the first credentials
+// immediately, so that a failure is reported here and not hidden in the client's retries.
 func (p *Properties) iam(auth clientauth.Settings) (sasl.Mechanism, error) {
 	if err := p.untrusted.CheckAWSKeys(auth); err != nil {
 		return nil, err
@@ -50,7 +51,7 @@ func (p *Properties) iam(auth clientauth.Settings) (sasl.Mechanism, error) {
 					name)
 			}
 		}
-		if p.getenv("AWS_ACCESS_KEY_ID") == "" { // the machine's role must not stand in for a profile that fails
+		if p.getenv("AWS_ACCESS_KEY_ID") == "" { // never fall back from a failing profile to the machine's role
 			auth[clientauth.AWSProfile] = p.getenv("AWS_PROFILE")
 		}
 	}
@@ -68,7 +69,8 @@ func (p *Properties) iam(auth clientauth.Settings) (sasl.Mechanism, error) {
 	return keys, nil
 }
 
-// CheckAWSKeys is CheckSecret for a login for which kctl may have to look for AWS credentials.
+// CheckAWSKeys is CheckSecret for IAM authentication, for which kctl may have to use this machine's
+// AWS credentials.
 func (f UntrustedFile) CheckAWSKeys(auth clientauth.Settings) error {
 	if !auth.UsesOwnAWSKeys() {
 		return nil

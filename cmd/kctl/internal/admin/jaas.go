@@ -36,7 +36,7 @@ func jaasModule(text string) (sasl.Module, error) {
 			return sasl.Module{}, exit.Usagef("sasl.jaas.config: expected one login module with NAME=VALUE options; " +
 				"quote values that contain a space, = or ;")
 		}
-		m.Options[tokens[0]], _ = sasl.UnquoteJAAS(tokens[2]) // any bare word will do
+		m.Options[tokens[0]], _ = sasl.UnquoteJAAS(tokens[2]) // an unquoted word is accepted as is
 	}
 	return m, nil
 }

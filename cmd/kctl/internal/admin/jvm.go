@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// Kafka's tools also take a login and a trust store from system properties of the JVM, which their
-// scripts pass on from the environment. The client's own properties win over both.
+// Kafka's tools also take credentials and a trust store from JVM system properties, which their
+// scripts pass on from the environment. The client's own properties take precedence over both.
 
 // jvmVariables are in the order in which the JVM reads them; the last one wins.
 var jvmVariables = []string{
@@ -30,7 +30,7 @@ var (
 )
 
 func (p *Properties) systemProperties() map[string]string {
-	dir, _ := os.Getwd() // empty if it is gone
+	dir, _ := os.Getwd() // empty if the directory was deleted
 	found := map[string]string{
 		"user.home": p.getenv("HOME"), "user.name": p.getenv("USER"), "user.dir": dir,
 		"file.separator": string(filepath.Separator),

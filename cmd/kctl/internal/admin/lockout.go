@@ -17,8 +17,9 @@ func LockoutFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "allow-lockout", Usage: "with --yes, proceed even if no administrator would remain"}
 }
 
-// RunAccessChange is Run for a change of users or ACLs. If the change removes the last administrator,
-// --yes is not enough, because it does not show that the user knows of the lockout.
+// RunAccessChange is Run for a change to users or ACLs. If the change removes the last
+// administrator, --yes is not enough, because it does not show that the user is aware of the
+// lockout.
 func (l *Client) RunAccessChange(c *cli.Context, ch ops.Change, change ops.AccessChange) (string, error) {
 	ctx, cancel := l.WithTimeout(c)
 	defer cancel()

@@ -10,17 +10,18 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// A Java client's file can name classes that make its login, and kctl can run none of them. Many
-// only do what the other properties say, so a login that is complete without them is tried, with a
-// warning. An IAM login is never tried so: it always looks complete, but the class may choose who
-// logs in.
+// A Java client's file can specify classes that perform its authentication, and kctl can run none
+// of them. Many such classes only apply the other properties, so if the credentials are complete
+// without them, kctl tries those, with a warning. It never does so for IAM: IAM settings always
+// look complete, but the class may select a different identity.
 
 var classProperties = []string{
 	"sasl.login.callback.handler.class", "sasl.client.callback.handler.class", "sasl.login.class",
 	"sasl.oauthbearer.jwt.retriever.class",
 }
 
-// The classes whose work kctl does itself, without their packages, which shaded libraries change.
+// The classes whose function kctl implements itself. They are listed without their packages, which
+// shaded libraries change.
 var (
 	iamClasses   = []string{"IAMLoginModule", "IAMClientCallbackHandler", "DefaultLogin"}
 	kafkaClasses = []string{
@@ -31,13 +32,15 @@ var (
 	}
 )
 
-// javaClass keeps other text out of messages, since it may be a misplaced password.
+// javaClass matches a Java class name. Other text is kept out of messages, since it may be a
+// misplaced password.
 var javaClass = lazyregexp.New(`^(?:[\w$]+\.)+[\w$]+$|^[\w$]+(?:Module|Handler|Login|Retriever)$`)
 
 func simpleName(class string) string { return class[strings.LastIndex(class, ".")+1:] }
 
-// checkClasses names the unknown classes of a login. incomplete is what the login lacks without
-// them, if anything, and is the result if all classes are known.
+// checkClasses reports the authentication classes that kctl does not know. incomplete describes the
+// credentials that are missing without those classes, if any. It is returned unchanged if all
+// classes are known.
 func (p *Properties) checkClasses(mechanism, module string, incomplete error) error {
 	known := kafkaClasses
 	if mechanism == clientauth.IAM {

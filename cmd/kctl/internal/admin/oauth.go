@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
-// addOAuth adds the token, or the way to get one, configured as for Kafka's Java client or for librdkafka.
+// addOAuth adds the OAuth token, or the settings for obtaining one, from properties in the style of
+// Kafka's Java client or of librdkafka.
 func (p *Properties) addOAuth(auth clientauth.Settings, jaas map[string]string) (err error) {
 	addRenamed(auth, clientauth.ExtensionPrefix, jaas, "extension_")
 	if reference := p.tokenReference(); reference != "" {
@@ -58,7 +59,8 @@ func (p *Properties) tokenReference() string {
 	return p.Values[clientauth.Token]
 }
 
-// oauthBearer gets the first token at once, so that a failure shows here and not in the client's retries.
+// oauthBearer returns the OAUTHBEARER mechanism. It fetches the first token immediately, so that a
+// failure is reported here and not hidden in the client's retries.
 func (p *Properties) oauthBearer(auth clientauth.Settings) (sasl.Mechanism, error) {
 	if first := auth[clientauth.Token]; first != "" {
 		return auth.Bearer(p.storedTokens(first)), nil
@@ -72,8 +74,9 @@ func (p *Properties) oauthBearer(auth clientauth.Settings) (sasl.Mechanism, erro
 	return auth.Bearer(tokens), err
 }
 
-// storedTokens returns a source of OAuth tokens that reads the configured token again for each
-// login. If reading fails, the source keeps the last token, since the file may be a pipe.
+// storedTokens returns a source of OAuth tokens that rereads the configured token for each
+// authentication. If reading fails, the source returns the last token, since the file may be a
+// pipe.
 func (p *Properties) storedTokens(first string) clientauth.TokenSource {
 	var last atomic.Pointer[string]
 	last.Store(&first)

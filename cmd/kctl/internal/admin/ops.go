@@ -38,14 +38,15 @@ func (l *Client) MatchingTopics(ctx context.Context, names []string, regex strin
 	return slices.DeleteFunc(topics, func(t kmsg.MetadataResponseTopic) bool { return !re.MatchString(*t.Topic) }), err
 }
 
-// TakeSnapshot surveys the cluster, and gives a failure its exit status and advice.
+// TakeSnapshot collects the cluster's status from its brokers. On failure, the error includes an
+// exit status and advice.
 func TakeSnapshot(ctx context.Context, l *Client) (health.Cluster, error) {
 	sn, err := l.Ops().Survey(ctx)
 	noResponse, ok := errors.AsType[*ops.NoResponseError](err)
 	if !ok {
 		return sn, err
 	}
-	sn.Split = l.split // Apache Kafka has told that much
+	sn.Split = l.split // also known for Apache Kafka brokers
 	if i := slices.IndexFunc(noResponse.Causes, exit.IsDenied); i >= 0 {
 		return sn, noResponse.Causes[i]
 	}

@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/internal/ops"
 )
 
-// ParseResource takes "topic orders", "broker 1" or "broker default" off the arguments.
+// ParseResource parses a leading "topic orders", "broker 1" or "broker default", and returns the
+// remaining arguments.
 func ParseResource(args []string) (ops.Resource, []string, error) {
 	if len(args) < 2 {
 		return ops.Resource{}, nil, exit.Usagef("missing resource; expected %s", ResourceUsage)
@@ -41,8 +42,8 @@ func ParseResource(args []string) (ops.Resource, []string, error) {
 
 const ResourceUsage = "topic NAME | broker ID | broker default | group NAME | client-metrics NAME"
 
-// ParsePartitions parses a list such as "0,2-4" into sorted partition numbers. The empty text
-// stands for all partitions.
+// ParsePartitions parses a list such as "0,2-4" into sorted partition numbers. An empty string
+// selects all partitions.
 func ParsePartitions(s string) ([]int32, error) {
 	var out []int32
 	for part := range strings.SplitSeq(s, ",") {
@@ -66,7 +67,8 @@ func ParsePartitions(s string) ([]int32, error) {
 	return slices.Compact(out), nil
 }
 
-// ParseTopicPartitions reads "orders" and "orders:0,2-4"; an empty list of partitions is all.
+// ParseTopicPartitions parses arguments such as "orders" and "orders:0,2-4". An empty partition
+// list in the result selects all partitions.
 func ParseTopicPartitions(given []string) (map[string][]int32, error) {
 	out := map[string][]int32{}
 	for _, g := range given {

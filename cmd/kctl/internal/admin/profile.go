@@ -23,16 +23,16 @@ type Profiles struct {
 	Path     string             `yaml:"-"`
 }
 
-// Profile is how to reach one cluster.
+// Profile holds the addresses and client properties for one cluster.
 type Profile struct {
 	Bootstrap  []string          `yaml:"bootstrap"`
 	Properties map[string]string `yaml:"properties,omitempty"`
-	File       string            `yaml:"-"` // where it stands
+	File       string            `yaml:"-"` // the file that defines the profile
 	Name       string            `yaml:"-"`
-	Untrusted  UntrustedFile     `yaml:"-"` // File, unless the user has named or trusts it
+	Untrusted  UntrustedFile     `yaml:"-"` // File, unless the user has specified or trusted it
 }
 
-// UserProfilesPath returns the path of the user's file of profiles, to which changes are written.
+// UserProfilesPath returns the path of the user's profiles file, to which changes are written.
 func UserProfilesPath(s *ui.Session) (string, error) {
 	if f := s.Getenv("KCTL_CONFIG"); f != "" {
 		return f, nil
@@ -47,8 +47,9 @@ func UserProfilesPath(s *ui.Session) (string, error) {
 	return filepath.Join(home, ".config", "kctl", "config.yaml"), nil
 }
 
-// ProjectProfilesPath returns the nearest .kctl.yaml from here up to the root of the git tree, or "".
-// It passes over those of other system users, who can write to a parent directory such as /tmp.
+// ProjectProfilesPath returns the nearest .kctl.yaml between the working directory and the root of
+// the git tree, or "". It skips untrusted files that belong to other system users, who can write to
+// a parent directory such as /tmp.
 func ProjectProfilesPath(s *ui.Session) string {
 	dir, err := os.Getwd()
 	for err == nil {
@@ -95,7 +96,7 @@ func ReadProfiles(path string) (*Profiles, error) {
 	return p, nil
 }
 
-// Write replaces the file; it may hold secrets, so only its owner reads it.
+// Write replaces the file. It may hold secrets, so only its owner can read it.
 func (p *Profiles) Write() error {
 	b, err := yaml.Marshal(p)
 	if err != nil {
@@ -116,8 +117,8 @@ func selectProfile(s *ui.Session, flag string, edited *Profiles) (Profile, error
 	return findProfile(s, name, edited)
 }
 
-// FindProfile finds a profile by name, first in the project's file and then in the user's. The
-// empty name stands for the current profile.
+// FindProfile finds a profile by name, first in the project's file and then in the user's. An empty
+// name selects the current profile.
 func FindProfile(s *ui.Session, name string) (Profile, error) { return findProfile(s, name, nil) }
 
 func findProfile(s *ui.Session, name string, edited *Profiles) (Profile, error) {
@@ -152,10 +153,10 @@ func findProfile(s *ui.Session, name string, edited *Profiles) (Profile, error) 
 	return Profile{}, nil
 }
 
-// WarnIfShadowed warns if the user has a profile of one of the names, for which a project's file
-// answers instead. The empty name stands for the current profile.
+// WarnIfShadowed warns if an untrusted project file overrides one of the user's own profiles with
+// the given names. An empty name means the current profile.
 func WarnIfShadowed(s *ui.Session, project string, names ...string) {
-	file, _ := UserProfilesPath(s) // a path that is empty has no profiles
+	file, _ := UserProfilesPath(s) // an empty path yields no profiles
 	own, err := ReadProfiles(file)
 	if err != nil || isTrusted(s, project) {
 		return

@@ -23,10 +23,10 @@ type Properties struct {
 	Values    map[string]string
 	getenv    func(string) string
 	interrupt <-chan struct{}
-	profile   Profile                // where some of them come from
-	file      map[string]string      // those of --command-config
-	untrusted UntrustedFile          // steers the connection
-	origins   map[string][]ui.Origin // of the values that are not the profile's
+	profile   Profile                // the source of some of the values
+	file      map[string]string      // the values from --command-config
+	untrusted UntrustedFile          // the untrusted file that configures the connection, if any
+	origins   map[string][]ui.Origin // sources of the values that are not from the profile
 	session   *ui.Session            // gets the warnings; may be nil
 }
 
@@ -127,9 +127,9 @@ func NewProperties(s *ui.Session, values map[string]string, origins map[string][
 	}
 }
 
-// ResolveSettings returns the security protocol and the TLS and SASL settings as literal values that a broker
-// can use. It reads the key stores, JAAS text, files and environment variables that the properties
-// refer to. The result has no bootstrap address.
+// ResolveSettings returns the security protocol and the TLS and SASL settings as literal values
+// that a broker can use. It reads the key stores, JAAS text, files and environment variables that
+// the properties refer to. The result has no bootstrap address.
 func (p *Properties) ResolveSettings() (clientauth.Settings, error) {
 	plain := clientauth.Settings{clientauth.Protocol: p.protocol()}
 	withTLS, withSASL, err := plain.UsesTLSAndSASL()
@@ -196,7 +196,8 @@ func (p *Properties) sasl() (kgo.Opt, error) {
 	return kgo.SASL(m), asUsage(err)
 }
 
-// resolveSASL gathers the login from the sasl.* properties and from JAAS, and checks it.
+// resolveSASL collects the SASL settings and credentials from the sasl.* properties and from JAAS,
+// and validates them.
 func (p *Properties) resolveSASL() (clientauth.Settings, error) {
 	mechanism := strings.ToUpper(p.Values[clientauth.Mechanism])
 	auth := clientauth.Settings{clientauth.Protocol: p.protocol(), clientauth.Mechanism: mechanism}
@@ -246,8 +247,8 @@ func (p *Properties) resolveSASL() (clientauth.Settings, error) {
 	return auth, p.checkClasses(mechanism, jaas.Class, asUsage(err))
 }
 
-// needsJAASFile reports whether the login for a mechanism must be looked up in the JVM's JAAS
-// file. It need not if the properties say how to get an OAuth token.
+// needsJAASFile reports whether the credentials for a mechanism must be looked up in the JVM's JAAS
+// file. That is unnecessary if the properties specify how to get an OAuth token.
 func (p *Properties) needsJAASFile(mechanism string) bool {
 	return mechanism != "OAUTHBEARER" || p.tokenReference()+p.Values[clientauth.ClientID] == ""
 }
@@ -289,7 +290,7 @@ func (p *Properties) resolveSecret(name, v string) (string, error) {
 		}
 		return v, nil
 	}
-	if name == clientauth.Username { // only as a reference can it carry a secret
+	if name == clientauth.Username { // a literal user name is not a secret
 		return v, nil
 	}
 	return p.literal(name)

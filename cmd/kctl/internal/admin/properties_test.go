@@ -72,7 +72,8 @@ func TestSecurityPropertiesBecomeOptions(t *testing.T) {
 	}
 }
 
-// TestHostnameVerificationCanBeDisabled: an empty ssl.endpoint.identification.algorithm drops the host's name and keeps the chain.
+// An empty ssl.endpoint.identification.algorithm disables hostname verification, but the
+// certificate chain is still verified.
 func TestHostnameVerificationCanBeDisabled(t *testing.T) {
 	for _, tt := range []struct {
 		values       map[string]string

@@ -15,7 +15,7 @@ import (
 )
 
 // franz-go accepts narrower ranges than Java and librdkafka. A file that is valid for those clients
-// must not stop kctl, so each value is limited to the nearest one that franz-go supports.
+// must also work for kctl, so each value is clamped to the range that franz-go supports.
 
 const (
 	minTimeout = 100 * time.Millisecond
@@ -51,8 +51,8 @@ func parseInteger(v string) (int64, error) {
 	return strconv.ParseInt(v, 10, 64)
 }
 
-// ParseTimeout reads the value of a property for a timeout. It returns otherwise if the value is
-// empty, zero or negative.
+// ParseTimeout parses the value of a timeout property. It returns the parameter otherwise if the
+// value is empty, zero or negative.
 func ParseTimeout(name, v string, otherwise time.Duration) (time.Duration, error) {
 	if v == "" {
 		return otherwise, nil
@@ -102,7 +102,8 @@ func idleTimeoutOption(v string) ([]kgo.Opt, error) {
 	return []kgo.Opt{kgo.ConnIdleTimeout(min(max(d, minTimeout), longest))}, err
 }
 
-// parseBytes returns at least 1. That is the same as 0 for a fetch, which always returns one batch.
+// parseBytes parses a size, and returns at least 1. For a fetch, 1 has the same effect as 0,
+// because a fetch always returns at least one batch.
 func parseBytes(v string) (int32, error) {
 	n, err := parseInteger(v)
 	if err != nil || n < 0 {
@@ -125,12 +126,13 @@ func fetchSizeOption(v string) ([]kgo.Opt, error) {
 	return []kgo.Opt{kgo.FetchMaxBytes(n), kgo.BrokerMaxReadBytes(max(2*n, defaultResponseBytes))}, err
 }
 
-// trustProperties name the authorities that a client trusts. Without any, it trusts the system's.
+// trustProperties specify the certificate authorities (CAs) that a client trusts. If none is set,
+// it trusts the system's CAs.
 var trustProperties = []string{clientauth.TrustedCAs, "ssl.ca.location", "ssl.truststore.location"}
 
-// CheckEmptyProperties refuses client properties that are given without a value, if the default that would
-// take its place protects less. An empty ssl.endpoint.identification.algorithm is not among them:
-// that is how Java's clients turn the check of the host name off.
+// CheckEmptyProperties rejects client properties with an empty value, if the default that would
+// apply instead is less safe. An empty ssl.endpoint.identification.algorithm is allowed, because
+// that is how Java clients disable hostname verification.
 func CheckEmptyProperties(values map[string]string) error {
 	hasValue := func(name string) bool { return strings.TrimSpace(values[name]) != "" }
 	names := []string{clientauth.Protocol, "isolation.level"}

@@ -22,7 +22,8 @@ func ThrottleFlag() cli.Flag {
 	}
 }
 
-// PrintPlan writes each broker's load before and after a plan, and what is copied, to stderr.
+// PrintPlan writes each broker's load before and after a reassignment plan, and the amount of data
+// to copy, to stderr.
 func PrintPlan(s *ui.Session, p kctlmsg.RebalancePlan, rate partitionops.EffectiveThrottle) {
 	var table strings.Builder
 	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
@@ -36,17 +37,17 @@ func PrintPlan(s *ui.Session, p kctlmsg.RebalancePlan, rate partitionops.Effecti
 	s.Info("%s", partitionops.DescribePlan(p, rate))
 }
 
-// ReassignmentProgress shows the progress of moves: in place on a terminal, elsewhere as a line every ten
-// seconds.
+// ReassignmentProgress is a progress bar for reassignments. It is redrawn in place on a terminal,
+// and otherwise printed as a line every ten seconds.
 type ReassignmentProgress struct {
 	s     *ui.Session
 	next  time.Time
-	total int64 // the most bytes that were left
+	total int64 // the highest number of remaining bytes seen
 	shown bool
 }
 
-// NewReassignmentProgress returns a progress bar for moves that copy the given number of bytes, which is 0 if
-// unknown.
+// NewReassignmentProgress returns a progress bar for reassignments that copy the given number of
+// bytes, which is 0 if unknown.
 func NewReassignmentProgress(s *ui.Session, bytes int64) *ReassignmentProgress {
 	b := &ReassignmentProgress{s: s, total: bytes, next: s.Now()}
 	if !s.ErrTTY {

@@ -18,7 +18,8 @@ import (
 	"github.com/karstlog/karst/internal/util/configprovider"
 )
 
-// The properties with which serializers reach a registry. Each may have the prefix.
+// The properties with which serializers connect to a schema registry. Each may start with
+// registryPrefix.
 const (
 	registryPrefix = "schema.registry."
 	registryURL    = "url"
@@ -28,7 +29,7 @@ const (
 	bearerSource   = "bearer.auth.credentials.source"
 )
 
-// bearerHeaders are the properties that go with a token, and their headers.
+// bearerHeaders maps the properties that accompany a bearer token to their HTTP headers.
 var bearerHeaders = map[string]string{
 	"bearer.auth.logical.cluster": "Target-Sr-Cluster", "bearer.auth.identity.pool.id": "Confluent-Identity-Pool-Id",
 }
@@ -46,9 +47,9 @@ func registryProperty(written string) (name string, known bool) {
 		slices.Contains([]string{registryURL, basicUserInfo, basicSource, bearerToken, bearerSource}, name)
 }
 
-// RegistrySource returns the address and the login of another schema registry. In order of rising
-// precedence, they come from a client's file, from KEY=VALUE pairs and from a URL. No profile has a
-// say, so the brokers' login never reaches that registry.
+// RegistrySource returns the address and credentials of an external schema registry. In order of
+// increasing precedence, they come from a client file, from KEY=VALUE pairs and from a URL.
+// Profiles are not used, so the credentials for the brokers never reach that registry.
 func RegistrySource(s *ui.Session, file string, pairs []string, address string) (from schemaops.Source, _ error) {
 	values, err := readRegistryFile(s, file)
 	if err != nil {
@@ -72,7 +73,8 @@ func RegistrySource(s *ui.Session, file string, pairs []string, address string) 
 	return p.registryAt(strings.ReplaceAll(cmp.Or(address, values[registryURL]), ", ", ","))
 }
 
-// registryAt returns the source for a list of URLs. It reads each file once: it may be a pipe.
+// registryAt returns the source for a list of URLs. It reads each file only once, since the file
+// may be a pipe.
 func (p *Properties) registryAt(list string) (from schemaops.Source, _ error) {
 	p.Values[clientauth.Protocol] = "SSL"
 	basic, basicErr := p.secret(basicUserInfo)
@@ -99,8 +101,8 @@ func (p *Properties) registryAt(list string) (from schemaops.Source, _ error) {
 	}
 }
 
-// readRegistryFile returns the registry's properties in a client's file. If the file also names
-// brokers, the ssl.* properties without the prefix are theirs.
+// readRegistryFile returns the registry's properties from a client file. If the file also specifies
+// brokers, the ssl.* properties without the prefix apply to the brokers, and are ignored.
 func readRegistryFile(s *ui.Session, file string) (map[string]string, error) {
 	values := map[string]string{}
 	if file == "" {
@@ -139,7 +141,8 @@ func readRegistryFile(s *ui.Session, file string) (map[string]string, error) {
 	return values, nil
 }
 
-// parseRegistryURL quotes the URL in no error, since it may hold a password.
+// parseRegistryURL parses and validates a registry URL. Errors never quote the URL, since it may
+// contain a password.
 func parseRegistryURL(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	switch {

@@ -16,10 +16,10 @@ import (
 // Target is the cluster that a command acts on.
 type Target struct {
 	Seeds  []string
-	Source string // what has named them, in words
-	// Profile is the chosen profile, unless the seeds are not its own.
+	Source string // describes where the seeds come from
+	// Profile is the selected profile. It is zero if the seeds do not belong to that profile.
 	Profile Profile
-	// untrusted is the found file that has given the seeds, or a setting of TLS or SASL.
+	// untrusted is the untrusted file that provided the seeds or a TLS or SASL setting, if any.
 	untrusted UntrustedFile
 }
 
@@ -27,8 +27,9 @@ func (t Target) String() string {
 	return fmt.Sprintf("the cluster at %s (%s)", strings.Join(t.Seeds, ","), t.Source)
 }
 
-// ChooseTarget settles flags, variables, client properties and the profile. It warns if the
-// environment leads away from the chosen profile, because the command line does not show that.
+// ChooseTarget selects the cluster from the flags, environment variables, client properties and
+// profile. It warns if the environment overrides the selected profile, because that is not visible
+// on the command line.
 func ChooseTarget(s *ui.Session, c *cli.Context, p *Properties) (Target, error) {
 	type source struct {
 		name, seeds string
@@ -60,7 +61,8 @@ func ChooseTarget(s *ui.Session, c *cli.Context, p *Properties) (Target, error) 
 		}
 	}
 	t, own := Target{Seeds: clientauth.Seeds(chosen.seeds), Source: chosen.name}, clientauth.Seeds(profile.seeds)
-	// Under one of librdkafka's names, the profile's address counts as the property's.
+	// If the profile sets its address under a librdkafka alias, the address appears to come from
+	// the property.
 	ofProfile := chosen.name == profile.name || chosen == property && p.origins[property.name] == nil
 	if ofProfile || p.profileSetsSecurity() {
 		t.untrusted = p.profile.Untrusted
@@ -77,8 +79,8 @@ func ChooseTarget(s *ui.Session, c *cli.Context, p *Properties) (Target, error) 
 	return t, nil
 }
 
-// CurrentProfile returns the profile whose cluster a command without flags would reach,
-// if any. If edited is not nil, it stands for the file of its path.
+// CurrentProfile returns the profile whose cluster a command without flags would connect to, if
+// any. If edited is not nil, it is used instead of the file at its path.
 func CurrentProfile(s *ui.Session, edited *Profiles) Profile {
 	noFlags := cli.NewContext(nil, flag.NewFlagSet("", flag.ContinueOnError), nil)
 	profile, err := selectProfile(s, "", edited)

@@ -30,7 +30,7 @@ func (p *Properties) TLSConfig() (*tls.Config, error) {
 	return c, asUsage(err)
 }
 
-// resolveTLS reads the stores that the ssl.* properties name.
+// resolveTLS reads the key store and trust store that the ssl.* properties specify.
 func (p *Properties) resolveTLS() (clientauth.Settings, error) {
 	for _, kind := range []string{"ssl.truststore.type", "ssl.keystore.type"} {
 		if t := p.Values[kind]; !slices.Contains([]string{"", "PEM", "JKS", "PKCS12"}, strings.ToUpper(t)) {
@@ -39,7 +39,7 @@ func (p *Properties) resolveTLS() (clientauth.Settings, error) {
 	}
 	s := clientauth.Settings{clientauth.ServerName: p.Values[clientauth.ServerName], clientauth.Verification: p.Values[clientauth.Verification]}
 	if algorithm, set := p.Values[clientauth.HostCheck]; set {
-		s[clientauth.HostCheck] = cmp.Or(algorithm, clientauth.NoHostCheck) // Java's and librdkafka's way to say it
+		s[clientauth.HostCheck] = cmp.Or(algorithm, clientauth.NoHostCheck) // in Java and librdkafka, empty disables the check
 	}
 	return s, cmp.Or(p.addTrustStore(s), p.addCertificate(s))
 }
@@ -142,7 +142,8 @@ func (p *Properties) readCALocation(path string) (all []byte, _ error) {
 	return all, nil
 }
 
-// SecurityAdvice names the client setting that most likely caused a connection error. It is empty for other errors.
+// SecurityAdvice returns advice on the client setting that most likely caused a connection error.
+// It returns "" for other errors.
 func (l *Client) SecurityAdvice(err error) string {
 	op, _ := errors.AsType[*net.OpError](err)
 	switch {

@@ -15,17 +15,18 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// UntrustedFile is the path of a .kctl.yaml that kctl has found, and that the user has not declared
-// trusted. It is empty where no such file has a say.
+// UntrustedFile is the path of a .kctl.yaml that kctl has discovered, and that the user has not
+// declared trusted. It is empty if no such file affects the connection.
 //
-// The file may have come with a cloned repository. It can choose the address, turn TLS off, and name
-// any file or variable as the password. So a connection that it steers gets only the secrets in its
-// own directory. Every kind of login asks CheckSecret at the place where it takes a secret, so a secret
-// that is set but not used stops nothing. Trust stores and the passwords of stores need no
-// admission, because no peer learns them.
+// The file may have come with a cloned repository. It can choose the address, turn TLS off, and
+// specify any file or variable as the password. A connection that it configures may therefore use
+// only the secrets in the file's own directory. Every authentication method calls CheckSecret when
+// it reads a secret, so a secret that is set but not used causes no error. Trust stores and the
+// passwords of key and trust stores need no check, because they are never sent to a peer.
 type UntrustedFile string
 
-// CheckSecret returns an error unless a connection that f steers may use a secret with these origins.
+// CheckSecret returns an error unless a connection that f configures may use a secret with these
+// origins.
 func (f UntrustedFile) CheckSecret(secret string, origins ...ui.Origin) error {
 	for _, o := range origins {
 		if f != "" && (!o.IsFile || !f.contains(o.Name)) {
@@ -60,7 +61,7 @@ func (f UntrustedFile) contains(path string) bool {
 		!slices.Contains(strings.Split(strings.ToLower(below), string(filepath.Separator)), ".git")
 }
 
-// isTrusted reports whether the user has named a file, in KCTL_TRUST or as the user's own profiles.
+// isTrusted reports whether a file is listed in KCTL_TRUST or is the user's own profiles file.
 func isTrusted(s *ui.Session, file string) bool {
 	own, _ := UserProfilesPath(s) // there may be none
 	info, err := os.Stat(file)
@@ -71,7 +72,8 @@ func isTrusted(s *ui.Session, file string) bool {
 		})
 }
 
-// UntrustedFileInUse returns the found file that steers a command's connection, without connecting.
+// UntrustedFileInUse returns the untrusted file that configures a command's connection, if any. It
+// does not connect.
 func UntrustedFileInUse(s *ui.Session, c *cli.Context) (UntrustedFile, error) {
 	p, err := LoadProperties(s, c)
 	if err != nil {
@@ -81,8 +83,8 @@ func UntrustedFileInUse(s *ui.Session, c *cli.Context) (UntrustedFile, error) {
 	return t.untrusted, err
 }
 
-// profileSetsSecurity reports whether a setting of TLS or SASL comes from the profile. Such a
-// setting can give a secret away although the user has chosen the brokers, as a token endpoint does.
+// profileSetsSecurity reports whether a TLS or SASL setting comes from the profile. Such a setting,
+// for example a token endpoint, can leak a secret even if the user has chosen the brokers.
 func (p *Properties) profileSetsSecurity() bool {
 	for written := range p.profile.Properties {
 		if name := PropertyName(written); name != clientauth.Bootstrap && clientauth.IsSetting(name) && p.origins[name] == nil {
@@ -92,7 +94,7 @@ func (p *Properties) profileSetsSecurity() bool {
 	return false
 }
 
-// literal returns a property whose value is itself a secret.
+// literal returns the value of a property that is itself a secret, after checking its origin.
 func (p *Properties) literal(name string) (string, error) {
 	if p.Values[name] == "" {
 		return "", nil
@@ -103,8 +105,8 @@ func (p *Properties) literal(name string) (string, error) {
 	return p.Values[name], nil
 }
 
-// checkSecret is CheckSecret for a property. It lets pass those that only serve to check the broker, or to open
-// a key store.
+// checkSecret is CheckSecret for a property. It allows the properties that only serve to verify the
+// broker or to open a key store.
 func (p *Properties) checkSecret(name string, origins ...ui.Origin) error {
 	if slices.Contains(trustProperties, name) || strings.HasPrefix(name, "ssl.") && strings.HasSuffix(name, ".password") {
 		return nil
@@ -114,7 +116,7 @@ func (p *Properties) checkSecret(name string, origins ...ui.Origin) error {
 
 // readFile reads the file that a property names.
 func (p *Properties) readFile(name, file string) ([]byte, error) {
-	if _, err := os.Stat(file); err == nil { // otherwise the read says what is wrong
+	if _, err := os.Stat(file); err == nil { // otherwise the read reports the error
 		if err := p.checkSecret(name, ui.FromFile(file)); err != nil {
 			return nil, err
 		}

@@ -15,7 +15,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// resolveOnly is a command that prepares a connection with its secrets, and opens none.
+// resolveOnly is a command that resolves the settings and secrets of a connection, but does not
+// connect.
 var resolveOnly = clitest.Tree(func(s *ui.Session) *cli.Command {
 	return &cli.Command{Name: "settle", Flags: Flags(), Action: func(c *cli.Context) error {
 		l, err := clientFromFlags(s, c)
@@ -26,8 +27,9 @@ var resolveOnly = clitest.Tree(func(s *ui.Session) *cli.Command {
 	}}
 })
 
-// enterProject makes a home with a project, whose current profile prod has these properties, and
-// returns the environment. The home and the project have secrets under the same names.
+// enterProject creates a home directory that contains a project, whose current profile prod has the
+// given properties, and returns the environment. The home directory and the project have secrets
+// with the same names.
 func enterProject(t *testing.T, properties string) map[string]string {
 	home := t.TempDir()
 	project, p := filepath.Join(home, "p"), Profile{Bootstrap: []string{"project.invalid:1"}}

@@ -10,14 +10,16 @@ import (
 	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
-// The properties that kctl's client obeys in only one of its roles, separated by spaces.
+// Space-separated lists of the properties that kctl's client honours only as a producer, or only as
+// a consumer.
 const (
 	ProducerProperties = "acks compression.type enable.idempotence linger.ms request.timeout.ms"
 	ConsumerProperties = "isolation.level " + fetchProperties
 	fetchProperties    = "fetch.min.bytes fetch.max.bytes max.partition.fetch.bytes fetch.max.wait.ms client.rack"
 )
 
-// roleProperties says which of those a command obeys. Other commands obey none.
+// roleProperties lists the producer and consumer properties that each command honours. Other
+// commands honour none.
 var roleProperties = map[string]string{
 	"produce": ProducerProperties, "bench produce": ProducerProperties,
 	"consume": ConsumerProperties, "bench consume": ConsumerProperties,
@@ -26,7 +28,8 @@ var roleProperties = map[string]string{
 	"share-group work": "fetch.min.bytes fetch.max.bytes client.rack",
 }
 
-// flagOfProperty has the flags that override a property, or that do what it does in other clients.
+// flagOfProperty maps a property to the flag that overrides it, or that has the effect which the
+// property has in other clients.
 var flagOfProperty = map[string]string{
 	"acks": "acks", "compression.type": "compression", "enable.idempotence": "idempotent",
 	"isolation.level": "isolation", "bootstrap.servers": "bootstrap-server", "default.api.timeout.ms": "timeout",
@@ -34,14 +37,15 @@ var flagOfProperty = map[string]string{
 	"schema.registry.url": "registry", "partitioner": "partition", "partitioner.class": "partition",
 }
 
-// UnusedPropertyWarnings returns a warning for each -X that the command does not obey. It leaves files and
-// profiles alone, since they serve many commands. No warning quotes a value, which may be a secret.
+// UnusedPropertyWarnings returns a warning for each -X property that has no effect on the command.
+// It does not check files and profiles, since those serve many commands. No warning quotes a value,
+// which may be a secret.
 func UnusedPropertyWarnings(inv cmdline.Invocation) (warnings []string) {
 	given := map[string]string{}
 	for _, f := range inv.Flags {
 		written, value, ok := strings.Cut(strings.TrimSpace(f.Value), "=")
 		name := PropertyName(written)
-		if f.Name != "property" || !ok || !isKnownProperty(name) { // mergeProperties refuses a bad one
+		if f.Name != "property" || !ok || !isKnownProperty(name) { // mergeProperties rejects an invalid one
 			continue
 		}
 		if earlier, twice := given[name]; twice && earlier != value {
@@ -58,7 +62,8 @@ func UnusedPropertyWarnings(inv cmdline.Invocation) (warnings []string) {
 	return warnings
 }
 
-// whyUnused completes "has no effect", or returns "" for a property that has one.
+// whyUnused returns the text that follows "has no effect" in a warning, or "" if the property has
+// an effect.
 func whyUnused(inv cmdline.Invocation, name string) string {
 	command, flag := strings.Join(inv.Names(), " "), flagOfProperty[name]
 	among := func(list string) bool { return slices.Contains(strings.Fields(list), name) }
@@ -79,10 +84,11 @@ func whyUnused(inv cmdline.Invocation, name string) string {
 	return "on kctl " + command
 }
 
-// warnOfUnusedSecurity names the values of -X for a layer that the security protocol lacks. Unlike
-// UnusedPropertyWarnings it needs all sources, because any of them may give the protocol.
+// warnOfUnusedSecurity warns of -X properties for TLS or SASL if the security protocol does not use
+// that layer. Unlike UnusedPropertyWarnings it needs the merged properties, because any source may
+// set the protocol.
 func (l *Client) warnOfUnusedSecurity(given []string) {
-	withTLS, withSASL, _ := clientauth.Settings(l.Props.Values).UsesTLSAndSASL() // the client's options have checked it
+	withTLS, withSASL, _ := clientauth.Settings(l.Props.Values).UsesTLSAndSASL() // already validated when the options were built
 	for _, pair := range given {
 		written, _, _ := strings.Cut(pair, "=")
 		name := PropertyName(written)

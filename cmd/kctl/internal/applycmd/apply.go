@@ -1,5 +1,7 @@
-// Package applycmd implements `kctl apply` and `kctl export`. It compares manifests with a cluster.
-// The changes themselves, with their losses and warnings, are those of the other commands.
+// Package applycmd implements `kctl apply` and `kctl export`. Apply merges the manifests into a
+// desired state, compares that state with the cluster, and runs the resulting plan in stages. Each
+// stage is the same ops.Change that the equivalent single command uses, so it has the same data
+// loss checks and warnings. Export writes the cluster's current state as a manifest.
 package applycmd
 
 import (
@@ -22,7 +24,7 @@ type step struct {
 	resource, action, key string
 	from, to              *string
 	status                string
-	stage                 *stage // makes the change
+	stage                 *stage // the stage that applies this step
 }
 
 func stepColumns() []output.Column[step] {

@@ -151,7 +151,8 @@ func TestPruneAffectsOnlyPrincipalsInManifest(t *testing.T) {
 	}
 }
 
-// It goes from every subset of four rules to every other, and looks after each single ACL.
+// The test replaces every subset of four rules with every other subset, and checks the access
+// decision after each single ACL change.
 func TestACLReplacementNeverGrantsOrDeniesAccessTemporarily(t *testing.T) {
 	rules := mustRead(t, "acls: [{allow: a, deny: a, op: read, topic: [t, t*]}]").acls.Sorted()
 	subset := func(bits int) ops.ACLs {

@@ -48,7 +48,7 @@ func ExportCommand(s *ui.Session) *cli.Command {
 type exporter struct {
 	cluster
 	m         manifest
-	omissions []string // what the manifest lacks
+	omissions []string // what the export leaves out
 }
 
 func export(s *ui.Session, c *cli.Context) error {
@@ -82,7 +82,8 @@ func export(s *ui.Session, c *cli.Context) error {
 	return output.EncodeYAML(s.Out, e.m)
 }
 
-// omitIfDenied notes a missing permission as a gap, and returns any other error.
+// omitIfDenied records an authorization error as an omission from the export, and returns any other
+// error.
 func (e *exporter) omitIfDenied(what string, err error) error {
 	if !operr.IsDenied(err) {
 		return err
@@ -91,8 +92,9 @@ func (e *exporter) omitIfDenied(what string, err error) error {
 	return nil
 }
 
-// settingsOf returns false if the resource must be left out. An entry without its settings would
-// make --prune remove them.
+// settingsOf returns the manifest entry for a resource's settings. It returns false if the resource
+// must be omitted because its settings cannot be read: an entry without them would make --prune
+// remove them.
 func (e *exporter) settingsOf(r ops.Resource) (manifestConfig, bool, error) {
 	own, err := e.explicitSettings(r)
 	c := manifestConfig{Resource: exactString(r.String()), Set: map[string]yaml.Node{}}
@@ -128,7 +130,7 @@ func (e *exporter) addTopics(ctx context.Context) error {
 			continue
 		}
 		e.m.Topics = append(e.m.Topics, manifestTopic{name, t.partitions, int16(t.replicas), c.Set})
-		if len(c.Keep) > 0 { // a topic's own entry cannot name settings without their values
+		if len(c.Keep) > 0 { // a topic entry has no keep field
 			e.m.Configs = append(e.m.Configs, manifestConfig{Resource: c.Resource, Keep: c.Keep})
 		}
 	}
@@ -140,7 +142,8 @@ func (e *exporter) addTopics(ctx context.Context) error {
 	return nil
 }
 
-// otherResources lists what has settings and is no topic.
+// otherResources lists the resources other than topics that can have settings: brokers, groups and
+// client metrics subscriptions.
 func (e *exporter) otherResources(ctx context.Context) ([]ops.Resource, error) {
 	live, err := e.Brokers(ctx)
 	if err != nil {

@@ -22,8 +22,8 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// manifest is one document that apply reads, or that export writes. A field is a yaml.Node where
-// an empty value must not pass for an absent one.
+// manifest is one YAML or JSON document that apply reads, or that export writes. A field has the
+// type yaml.Node if an empty value must be distinguished from an absent one.
 type manifest struct {
 	Topics  []manifestTopic  `yaml:"topics,omitempty"`
 	Configs []manifestConfig `yaml:"configs,omitempty"`
@@ -45,29 +45,29 @@ type manifestConfig struct {
 	Keep     []string             `yaml:"keep,omitempty"` // settings that --prune leaves, such as secrets
 }
 
-// desiredState is what all manifests ask for together. Entries for one resource are merged; otherwise
-// --prune would let one remove what another sets.
+// desiredState is the combined content of all manifests. Entries for the same resource are merged;
+// otherwise, with --prune, one entry would remove the settings of another.
 type desiredState struct {
 	topics    []manifestTopic
 	resources []ops.Resource // the keys of settings, in the order of the files
 	settings  map[ops.Resource]map[string]string
 	keptKeys  map[ops.Resource][]string
-	passwords map[string]string    // by user; an empty one stays as it is
+	passwords map[string]string    // by user; empty leaves the password unchanged
 	acls      ops.ACLs             // nil if no manifest has the section
-	quotas    map[string]ops.Quota // by entityKey; likewise
+	quotas    map[string]ops.Quota // by entityKey; nil if no manifest has the section
 }
 
-// manifestReader gathers manifests.
+// manifestReader reads manifest files and merges them into a desiredState.
 type manifestReader struct {
 	desiredState
 	s           *ui.Session
-	file        string          // that is being read
-	files       int             // that were found
-	visited     map[string]bool // real paths
+	file        string          // the file being read
+	files       int             // number of files found
+	visited     map[string]bool // paths with symbolic links resolved
 	definitions map[string]definition
 }
 
-// definition says which file has given a value first.
+// definition records a value and the file that defined it, so that conflicts can be reported.
 type definition struct{ file, value string }
 
 func readManifests(s *ui.Session, paths ...string) (*desiredState, error) {
@@ -91,7 +91,7 @@ func readManifests(s *ui.Session, paths ...string) (*desiredState, error) {
 
 // readPath reads a file or a directory once, however many names or links lead to it.
 func (r *manifestReader) readPath(path string, named bool) error {
-	info, err := os.Stat(path) // if it fails, so does the reading
+	info, err := os.Stat(path) // reading the file reports the error
 	isDir := err == nil && info.IsDir() && path != "-"
 	isManifest := slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(path)))
 	if err == nil && !isDir && !named && !isManifest {
@@ -99,7 +99,7 @@ func (r *manifestReader) readPath(path string, named bool) error {
 		return nil
 	}
 	absolute, _ := filepath.Abs(path)
-	real, _ := filepath.EvalSymlinks(absolute) // a pipe has none
+	real, _ := filepath.EvalSymlinks(absolute) // fails for a pipe
 	real = cmp.Or(real, path)
 	if r.visited[real] {
 		r.files++
@@ -159,7 +159,8 @@ func addEach[T any](section string, entries []T, add func(T) error) error {
 	return nil
 }
 
-// define refuses a value for something to which an earlier entry has given another.
+// define records the value of a setting, quota or password. It returns an error if an earlier entry
+// defined a different value.
 func (r *manifestReader) define(what, value string) error {
 	if first, twice := r.definitions[what]; twice && first.value != value {
 		return fmt.Errorf("%s is defined twice with different values; the other definition is in %s",
@@ -215,7 +216,7 @@ func (r *manifestReader) addSettings(of ops.Resource, values map[string]yaml.Nod
 	return nil
 }
 
-// textsOf reads a value or a list of values. It refuses nulls and maps, which would silently become
+// textsOf reads a value or a list of values. It rejects nulls and maps, which would silently become
 // empty values.
 func textsOf(n yaml.Node) (texts []string, ok bool) {
 	n = *cmp.Or(n.Alias, &n)
@@ -233,8 +234,8 @@ func textsOf(n yaml.Node) (texts []string, ok bool) {
 	return texts, true
 }
 
-// exactString is a string that is read back exactly as it was written. The YAML library's own choice of
-// style loses some white space.
+// exactString is a string that survives a round trip through YAML unchanged. The quoting style that
+// the YAML library would choose loses some whitespace.
 type exactString string
 
 // MarshalYAML is part of yaml.Marshaler.

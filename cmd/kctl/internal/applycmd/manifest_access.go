@@ -44,9 +44,10 @@ func (r *manifestReader) addUser(u manifestUser) error {
 
 const userPrefix = "User:"
 
-// resolvePassword returns the password that env:NAME or @FILE stands for. No error quotes any other value.
+// resolvePassword returns the password that env:NAME or @FILE refers to. Errors never quote any
+// other value, because it may be a literal password.
 func (r *manifestReader) resolvePassword(n yaml.Node) (password string, err error) {
-	reference, _ := oneText(n) // anything else is refused below
+	reference, _ := oneText(n) // anything else is rejected below
 	variable, isVariable := strings.CutPrefix(reference, "env:")
 	file, isFile := strings.CutPrefix(reference, "@")
 	switch {
@@ -100,11 +101,12 @@ func (a *manifestACL) byFlag() map[string]*yaml.Node {
 	}
 }
 
-// flagsAsFields rewrites a message about flags.
+// flagsAsFields replaces the flag names in an error message with the manifest's field names.
 var flagsAsFields = strings.NewReplacer(" --", " ", "txn-id", "txn_id", "token-owner", "token_owner",
 	"repeat the flag", "use a list with one item")
 
-// bindings refuses an empty field: without a host or a resource, a rule can cover all of them.
+// bindings converts the entry to ACL bindings. It rejects an empty field, because a rule without a
+// host or a resource can apply to all hosts or resources.
 func (a *manifestACL) bindings() (all []acl.Binding, _ error) {
 	given, fields := map[string][]string{}, a.byFlag()
 	for _, flag := range slices.Sorted(maps.Keys(fields)) {
@@ -135,8 +137,9 @@ func (r *manifestReader) addACL(a manifestACL) error {
 	return err
 }
 
-// aclEntry is the reverse of bindings, for sorted ACLs that differ only in their operations. It
-// returns false for those of a kind that only a newer Kafka knows.
+// aclEntry is the inverse of bindings, for sorted ACLs that differ only in their operations. It
+// returns false if a manifest cannot express them, for example if they use a type that only a newer
+// Kafka version has.
 func aclEntry(same []acl.Binding) (manifestACL, bool) {
 	var operations []string
 	for _, b := range same {
@@ -211,7 +214,8 @@ func (q *manifestQuota) entity() (ops.QuotaEntity, error) {
 	return e, nil
 }
 
-// entityKey tells entities apart whose names look like a default or like two parts.
+// entityKey returns a unique map key for a quota entity. It quotes the names, so that a name cannot
+// be mistaken for the default entity or for two components.
 func entityKey(e ops.QuotaEntity) string {
 	quoted := maps.Clone(e)
 	for t, name := range e {
@@ -236,7 +240,7 @@ func (r *manifestReader) addQuota(q manifestQuota) error {
 		if err != nil {
 			return err
 		}
-		value, _ := oneText(q.Set[name]) // an empty one is refused next
+		value, _ := oneText(q.Set[name]) // an empty value is rejected below
 		limit, err := ops.ParseQuota(key, value)
 		if err = cmp.Or(err, r.define(key+" of "+id, formatLimit(limit))); err != nil {
 			return err
@@ -269,7 +273,8 @@ func quotaEntry(of ops.Quota) (manifestQuota, bool) {
 
 func formatLimit(limit float64) string { return strconv.FormatFloat(limit, 'f', -1, 64) }
 
-// escapeUserName protects a name that itself begins with the prefix that reading takes away.
+// escapeUserName adds the prefix "User:" to a name that already begins with it, because reading a
+// manifest strips that prefix once.
 func escapeUserName(name string) string {
 	if strings.HasPrefix(name, userPrefix) {
 		return userPrefix + name

@@ -18,12 +18,13 @@ type cluster struct {
 }
 
 // withTimeout returns the context for the requests about one resource. There may be thousands of
-// resources, so each gets the whole timeout.
+// resources, so the timeout applies to each one separately.
 func (c cluster) withTimeout() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(c.ctx, c.Timeout)
 }
 
-// plan holds the differences between the manifests and the cluster, and the changes that end them.
+// plan holds the differences between the manifests and the cluster, and the changes that resolve
+// them.
 type plan struct {
 	cluster
 	want  *desiredState
@@ -37,17 +38,19 @@ type plan struct {
 	steps   []step
 	changes []ops.Alteration // of settings
 	stages  []*stage         // in the order in which they run
-	risks   []string         // losses of the parts together
-	// accessChange sums up the parts that change users and ACLs.
+	risks   []string         // losses caused by the stages in combination
+	// accessChange summarizes the stages that change users and ACLs.
 	accessChange ops.AccessChange
 }
 
-// stage is the change that makes some of the steps.
+// stage is one change to the cluster, which applies one or more steps of the plan.
 type stage struct {
 	ops.Change
-	// accepted is nil if the brokers take or refuse all of the part's steps together.
+	// accepted reports whether the brokers accepted a step. It is nil if they accept or reject all
+	// steps of the stage together.
 	accepted func(step) bool
-	// access marks ACLs and users. Each relies on those before it, so a failure stops the rest.
+	// access marks a stage that changes ACLs or users. Each such stage depends on the earlier ones,
+	// so a failure stops the rest.
 	access bool
 	status string // empty if it has not run
 }
@@ -59,7 +62,8 @@ func (p *stage) statusOf(s step) string {
 	return p.status
 }
 
-// prunedRecords says which records are deleted because the files omit a setting.
+// prunedRecords describes the records that will be deleted because --prune resets a setting that
+// the files omit.
 func (p *plan) prunedRecords(ctx context.Context) []string {
 	ctx, cancel := context.WithTimeout(ctx, p.Timeout)
 	defer cancel()
@@ -69,11 +73,12 @@ func (p *plan) prunedRecords(ctx context.Context) []string {
 	})
 }
 
-// change joins the parts. A script is warned of the losses that the files state, and not asked.
+// change combines all stages into one change. For data loss that follows from a value in the files,
+// a script gets a warning and does not need --yes.
 func (p *plan) change(noWait bool) ops.Change {
 	all := ops.ValidatedChange(func(ctx context.Context, dry bool) error {
 		return p.run(ctx, ops.Runner{DryRun: dry, NoWait: noWait, Timeout: p.Timeout})
-	}, func(context.Context) error { return nil }) // each part has been confirmed
+	}, func(context.Context) error { return nil }) // each stage has been confirmed
 	all.Losses, all.ApprovalWord, all.Explicit, all.NoTimeout = p.losses, cmp.Or(p.stages[0].ApprovalWord, "delete"), true, true
 	all.ImpliedLosses = p.prunedRecords
 	if slices.ContainsFunc(p.stages, func(x *stage) bool { return x.access }) {
@@ -98,9 +103,9 @@ func (p *plan) losses(ctx context.Context) (all []string, _ error) {
 	return append(all, p.risks...), nil
 }
 
-// run confirms each part before the next one starts: a new topic must get the new defaults, and the
-// last parts may end the caller's access. It waits only once for a broker that lags, and gives up
-// once the cluster does not answer.
+// run runs the stages in order, and confirms each before it starts the next: a new topic must get
+// the new defaults, and the last stages may remove the caller's own access. It waits only once for
+// a lagging broker, and skips the remaining stages if the cluster stops responding.
 func (p *plan) run(ctx context.Context, r ops.Runner) error {
 	var accessFailed, lagging, unresponsive bool
 	made := 0

@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// principals returns those that the sections users and acls name. --prune touches no others.
+// principals returns the principals that appear in the users and acls sections. --prune affects
+// only these.
 func (w *desiredState) principals() map[string]bool {
 	named := map[string]bool{}
 	for user := range w.passwords {
@@ -24,7 +25,8 @@ func (w *desiredState) principals() map[string]bool {
 	return named
 }
 
-// compareACLs returns the ACLs that the cluster lacks, and the others of the named principals.
+// compareACLs returns the ACLs to add, which are missing from the cluster, and the ACLs to remove,
+// which belong to a principal in the manifests but are not listed there.
 func (w *desiredState) compareACLs(have ops.ACLs) ops.ACLReplacement {
 	named := w.principals()
 	return ops.ACLReplacement{
@@ -34,7 +36,8 @@ func (w *desiredState) compareACLs(have ops.ACLs) ops.ACLReplacement {
 	}
 }
 
-// warnOfUnpruned is for files without a section, whose entries may be in files that were not given.
+// warnOfUnpruned warns that n entries are not pruned because no file has their section. They may be
+// defined in files that were not passed to the command.
 func (p *plan) warnOfUnpruned(section string, n int) {
 	if n > 0 {
 		p.Warn("%s are not pruned, because the files have no %[1]s section. To remove the existing %[1]s of the "+
@@ -46,7 +49,7 @@ func (p *plan) warnOfUnpruned(section string, n int) {
 func (p *plan) planQuotas() error {
 	named := p.want.principals()
 	if p.surplus != nil {
-		named = nil // the surplus has their other quotas too
+		named = nil // the surplus includes their unlisted quotas
 		for _, q := range p.surplus.quotas {
 			p.planQuota(ops.Quota{Entity: q.Entity}, q.Values)
 		}
@@ -64,7 +67,7 @@ func (p *plan) planQuotas() error {
 			want[entityKey(q.Entity)] = ops.Quota{Entity: q.Entity}
 		}
 	}
-	if p.want.quotas == nil { // the caller then needs no permission for quotas
+	if p.want.quotas == nil { // a failure to list quotas is then harmless
 		p.warnOfUnpruned("quotas", len(want))
 		return nil
 	}
@@ -103,8 +106,9 @@ func (p *plan) planQuota(want ops.Quota, have map[string]float64) {
 	}
 }
 
-// planAccess puts the users after the ACLs, so that no new user logs in before its Deny rules hold.
-// Only ACLs that lock the caller out wait for the users.
+// planAccess plans the ACL and user changes. Users are created after the ACLs, so that a new user
+// cannot authenticate before its Deny rules are in effect. The exception is ACLs that lock the
+// caller out, which are applied after the users.
 func (p *plan) planAccess() error {
 	if p.want.acls == nil && len(p.want.passwords) == 0 && p.surplus == nil {
 		return nil
@@ -149,7 +153,8 @@ func (p *plan) planAccess() error {
 	return nil
 }
 
-// noteInheritedACLs adds the ACLs that new users get although the files do not list them to the risks.
+// noteInheritedACLs adds a risk to the plan for the existing ACLs that a new user inherits although
+// the files do not list them.
 func (p *plan) noteInheritedACLs(r ops.ACLReplacement) {
 	unlisted := maps.Clone(r.Have)
 	maps.DeleteFunc(unlisted, func(b acl.Binding, _ bool) bool { return p.want.acls[b] })
@@ -215,7 +220,8 @@ func (p *plan) findUsers() (err error) {
 	return nil
 }
 
-// planUsers leaves the caller for the end, because its new connections then need the new password.
+// planUsers plans the password changes. The caller's own password is changed last, because any
+// connection that kctl opens afterwards would need the new password.
 func (p *plan) planUsers(caller *kctlmsg.Caller) {
 	names := slices.Sorted(maps.Keys(p.want.passwords))
 	isCaller := func(name string) bool { return caller != nil && caller.Principal == userPrefix+name }

@@ -18,10 +18,11 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Access that no file mentions was either deleted from the files, or belongs to another team's
-// files. Only the user knows which. So --prune names it, and --prune-access removes it.
+// If no file mentions a user, ACL or quota, it was either deleted from the files or belongs to
+// another team's files. Only the operator knows which. So --prune only reports it, and
+// --prune-access removes it.
 
-// surplus is the access that the cluster has and the files lack.
+// surplus holds the users, ACLs and quotas that exist in the cluster but not in the files.
 type surplus struct {
 	users  map[string]ops.Credentials // stored users that no section mentions
 	acls   []acl.Binding
@@ -40,14 +41,15 @@ func (s *surplus) principals() (all []string) {
 	return slices.Compact(all)
 }
 
-// accessState is all that a cluster has of users, ACLs and quotas.
+// accessState holds all users, ACLs and quotas of a cluster.
 type accessState struct {
 	users  map[string]ops.Credentials
 	acls   ops.ACLs // nil without an authorizer
 	quotas []ops.Quota
 }
 
-// listAccess returns what it could list, also with an error.
+// listAccess lists the cluster's users, ACLs and quotas. With an error, it still returns those that
+// it could list.
 func listAccess(ctx context.Context, c ops.Client) (accessState, error) {
 	users, usersErr := c.Users(ctx)
 	acls, aclsErr := c.ACLs(ctx)
@@ -59,7 +61,8 @@ func listAccess(ctx context.Context, c ops.Client) (accessState, error) {
 		cmp.Or(exit.Wrap("users", usersErr), exit.Wrap("ACLs", aclsErr), exit.Wrap("quotas", quotasErr))
 }
 
-// surplusOf leaves out what no manifest can express, as an export does.
+// surplusOf returns the users, ACLs and quotas in have that the manifests do not list. Like an
+// export, it omits any that a manifest cannot express.
 func (w *desiredState) surplusOf(have accessState) *surplus {
 	s, named := &surplus{users: maps.Clone(have.users)}, w.principals()
 	for _, q := range w.quotas {
@@ -79,7 +82,7 @@ func (w *desiredState) surplusOf(have accessState) *surplus {
 	return s
 }
 
-// quotaPrincipal returns the principal that a quota names, or "".
+// quotaPrincipal returns the principal that a quota applies to, or "" if it has no named user.
 func quotaPrincipal(q ops.Quota) string {
 	if user := q.Entity["user"]; user != nil {
 		return userPrefix + *user
@@ -87,7 +90,8 @@ func quotaPrincipal(q ops.Quota) string {
 	return ""
 }
 
-// warnOfUnmentioned names the access that --prune does not touch. It needs no permission.
+// warnOfUnmentioned warns about the principals and quotas that no file mentions, which --prune
+// leaves unchanged. A missing permission causes only a warning.
 func (p *plan) warnOfUnmentioned() {
 	ctx, cancel := p.withTimeout()
 	defer cancel()
@@ -163,8 +167,8 @@ func (p *plan) findSurplus(self func() *kctlmsg.Caller) (*surplus, error) {
 	return s, nil
 }
 
-// protect takes the passwords and ACLs of some principals out of the surplus. Their Deny rules stay
-// with them, unless the files name the principal.
+// protect removes the passwords and ACLs of the given principals from the surplus, so that they are
+// not deleted. A principal's Deny rules are kept too, unless the files mention that principal.
 func (p *plan) protect(s *surplus, why string, principals ...string) {
 	named := p.want.principals()
 	for _, principal := range principals {
@@ -179,7 +183,8 @@ func (p *plan) protect(s *surplus, why string, principals ...string) {
 	}
 }
 
-// protectAdmins keeps the last admins, and the shared ACLs with which the caller manages the cluster.
+// protectAdmins removes from the surplus the last admins, and the shared ACLs that the caller needs
+// to manage the cluster.
 func (p *plan) protectAdmins(s *surplus, have accessState, caller *kctlmsg.Caller) {
 	r := p.want.compareACLs(have.acls)
 	r.Remove = s.acls
@@ -199,7 +204,8 @@ func (p *plan) protectAdmins(s *surplus, have accessState, caller *kctlmsg.Calle
 	}
 }
 
-// planUserDeletions must come before the ACLs, so that no user outlives its Deny rules.
+// planUserDeletions plans the deletion of the surplus users. It must be called before the ACL
+// changes are planned, so that a user is deleted before its Deny rules are.
 func (p *plan) planUserDeletions() error {
 	return exit.ForEach(slices.Sorted(maps.Keys(p.surplus.users)), func(name string) error {
 		change, err := p.UserDeletion(name, p.surplus.users[name], new(ops.Revocation), p.surplus.acls...)

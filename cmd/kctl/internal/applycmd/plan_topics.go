@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// topicState is an existing topic, as it will be after its running moves.
+// topicState is an existing topic, as it will be once its running reassignments have finished.
 type topicState struct {
 	partitions int32
 	replicas   int // of its first partition
@@ -45,7 +45,8 @@ func (c cluster) topicStates() (map[string]topicState, error) {
 	return states, nil
 }
 
-// explicitSettings returns what is set on the resource itself. A secret's value is nil.
+// explicitSettings returns the settings that are set on the resource itself, and not inherited. The
+// value of a secret is nil.
 func (c cluster) explicitSettings(r ops.Resource) (map[string]*string, error) {
 	ctx, cancel := c.withTimeout()
 	defer cancel()
@@ -93,7 +94,7 @@ func (p *plan) planTopicsAndSettings() error {
 	err = exit.Join(exit.ForEach(defaults, t.planSettings), exit.ForEach(p.want.topics, t.planTopic),
 		exit.ForEach(unlisted, t.planSettings))
 	if err != nil {
-		warnOfReassignments() // one that the caller cannot see may explain a wrong number of replicas
+		warnOfReassignments() // a hidden reassignment may explain a replica count mismatch
 	}
 	t.addStages()
 	return err
@@ -204,7 +205,8 @@ func (p *topicPlan) addStages() {
 	}
 }
 
-// addStage adds a part of which the brokers take or refuse each resource by itself.
+// addStage adds a stage in which the brokers accept or reject each resource individually. The
+// returned function marks a resource as accepted.
 func (p *topicPlan) addStage(x *stage) (accept func(ops.Resource)) {
 	accepted := map[string]bool{}
 	x.accepted = func(s step) bool { return accepted[s.resource] }
@@ -224,8 +226,9 @@ func (c cluster) outcomeHandler(accept func(ops.Resource)) func(ops.TopicOutcome
 	}
 }
 
-// explainExisting is for a topic that the comparison did not see. It is hidden from the caller, or
-// was created since, perhaps with other settings.
+// explainExisting returns the error for a topic that already exists although the comparison did not
+// see it. Either the caller is not authorized to describe it, or it was created since then, perhaps
+// with other settings.
 func (c cluster) explainExisting(t ops.TopicOutcome) error {
 	ctx, cancel := c.withTimeout()
 	defer cancel()

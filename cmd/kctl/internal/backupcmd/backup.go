@@ -1,4 +1,6 @@
-// Package backupcmd implements `kctl backup` and `kctl store`.
+// Package backupcmd implements `kctl backup` and `kctl store`, the commands for backups and the
+// object store. The brokers do the work, through package archiveops. With --from, list and verify
+// instead read the object store directly, and need no cluster.
 package backupcmd
 
 import (
@@ -57,7 +59,7 @@ func withCluster[T any](do func(*ui.Session, *cli.Context, *archiveops.Client) (
 	}
 }
 
-// checkArguments checks the number of arguments against the command's ArgsUsage. It also refuses
+// checkArguments checks the number of arguments against the command's ArgsUsage. It also rejects
 // empty values, which an unset shell variable produces: with an empty --topic, a restore would
 // restore the whole cluster.
 func checkArguments(c *cli.Context) error {
@@ -82,8 +84,8 @@ func checkArguments(c *cli.Context) error {
 	return nil
 }
 
-// runChange carries a change out. Work on the object store may take long, and each of its calls has a
-// timeout.
+// runChange runs a change without an overall timeout. Work on the object store may take a long
+// time, and each individual call has its own timeout.
 func runChange(s *ui.Session, c *cli.Context, cluster *archiveops.Client, ch ops.Change) (status string, err error) {
 	ch.NoTimeout = true
 	return cmdline.RunChange(s, c, cluster.Client, ch)

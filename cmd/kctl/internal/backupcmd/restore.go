@@ -147,7 +147,7 @@ func restoreRequest(s *ui.Session, c *cli.Context) (q kctlmsg.RestoreRequest, _ 
 		return q, nil
 	}
 	at, err := s.ParsePastTime(c, "at")
-	if q.AtMs = at.UnixMilli(); err == nil && q.AtMs <= 0 { // 0 would ask for the newest point
+	if q.AtMs = at.UnixMilli(); err == nil && q.AtMs <= 0 { // 0 would select the newest backup
 		err = exit.Usagef("--at %s is before 1970", c.String("at"))
 	}
 	return q, err
@@ -254,7 +254,7 @@ func cancelColumns() []output.Column[cancelResult] {
 }
 
 func cancelRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows []cancelResult, _ error) {
-	id, err := cluster.UnfinishedRestore(c.Context) // another restore may begin during the question
+	id, err := cluster.UnfinishedRestore(c.Context) // another restore may start during the prompt
 	if err != nil {
 		return nil, err
 	}

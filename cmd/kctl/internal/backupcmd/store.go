@@ -194,7 +194,9 @@ func checkStore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows
 	return rows, failure
 }
 
-// adviceForAccess does not advise other modes for a directory, because new files would not get them.
+// adviceForAccess returns the fix for missing permissions on the object store. For a directory it
+// recommends changing the owner and not the file modes, because new files would not get those
+// modes.
 func adviceForAccess(store string, missing []string) string {
 	if strings.HasPrefix(store, "file:") {
 		return "the brokers' system user must have the same uid on every machine and must own the directory and all " +

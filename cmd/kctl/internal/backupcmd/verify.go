@@ -62,7 +62,7 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.BackupReader) (rows [
 		r := kctlmsg.VerifyBackupResponse{Backup: p, Problems: []kctlmsg.Note{{Text: p.Error}}}
 		if p.Error == "" {
 			q := kctlmsg.VerifyBackupRequest{Backup: p.Name, Deep: c.Bool("deep")}
-			if n := len(rows) - 1; n >= 0 && listsAllCorruption(rows[n]) { // neighbours share most of their objects
+			if n := len(rows) - 1; n >= 0 && listsAllCorruption(rows[n]) { // consecutive backups share most objects
 				q.After, q.CorruptObjects = rows[n].Backup.Name, rows[n].CorruptObjects
 			}
 			r, err = archiveops.Verify(c.Context, from, q, func(step archiveops.Progress) {
@@ -98,8 +98,8 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.BackupReader) (rows [
 	return rows, nil
 }
 
-// listsAllCorruption reports whether a check has found every object intact that it does not list as
-// damaged.
+// listsAllCorruption reports whether a verification result lists all corrupt objects, so that every
+// other object in the backup is known to be intact.
 func listsAllCorruption(r kctlmsg.VerifyBackupResponse) bool {
 	return len(r.Problems) == 0 || len(r.CorruptObjects) > 0 && len(r.CorruptObjects) < kctlmsg.MaxCorruptObjects
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// expiringBackups lists three points, of which these are gone when they are read.
+// expiringBackups is a fake backup reader that lists the backups a, b and c. Those named in the
+// slice have expired by the time they are verified.
 type expiringBackups []string
 
 func (expiringBackups) List(context.Context) ([]kctlmsg.Backup, error) {

@@ -1,4 +1,7 @@
-// Package bench implements `kctl bench`.
+// Package bench implements `kctl bench`, which measures produce and consume throughput and latency
+// against any Kafka-compatible cluster. A benchmark runs workers that report to a shared meter. The
+// workers use franz-go, or with --raw a direct connection to each leader, which minimizes kctl's
+// own CPU usage.
 package bench
 
 import (
@@ -41,10 +44,11 @@ type benchResult struct {
 	latency  *histogram.Histogram // nil: none was measured
 
 	transactions int64
-	brokerCPU    *time.Duration // nil: not asked for
+	brokerCPU    *time.Duration // nil without --broker-cpu
 }
 
-// cpuPerGiB returns the brokers' CPU seconds for each GiB, if there is such a figure.
+// cpuPerGiB returns the brokers' CPU seconds per GiB of data. It returns false if CPU time was not
+// measured or no data was transferred.
 func (b benchResult) cpuPerGiB() (float64, bool) {
 	if b.brokerCPU == nil || b.bytes == 0 {
 		return 0, false
@@ -151,7 +155,7 @@ func (b benchResult) String() string {
 	return text + fmt.Sprintf("   errors %d", b.errors)
 }
 
-// threeDigits writes a number with the digits that matter and without an exponent.
+// threeDigits formats a number with about three significant digits and without an exponent.
 func threeDigits(f float64) string {
 	switch {
 	case f >= 100:
@@ -162,7 +166,8 @@ func threeDigits(f float64) string {
 	return fmt.Sprintf("%.2f", f)
 }
 
-// benchAction runs a workload and prints its result: a line for people, or -o.
+// benchAction returns an action that runs a workload and prints its result, either as one line of
+// text or in the format that -o selects.
 func benchAction(s *ui.Session, work func(*ui.Session, *cli.Context) (benchResult, error)) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		p, err := output.NewPrinter(s, c)

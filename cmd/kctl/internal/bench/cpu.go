@@ -19,7 +19,8 @@ import (
 // cpuSource returns the CPU time, user plus system, that a broker has used so far.
 type cpuSource func(context.Context) (time.Duration, error)
 
-// parseCPUSources reads each source once, so that a wrong one is known before the load begins.
+// parseCPUSources parses the values of --broker-cpu. It reads each source once, so that an invalid
+// one is reported before the load starts.
 func parseCPUSources(ctx context.Context, names []string) (sources []cpuSource, _ error) {
 	for _, name := range names {
 		if pid, err := strconv.ParseUint(name, 10, 31); err == nil {

@@ -32,7 +32,8 @@ func windowFlags() []cli.Flag {
 	}
 }
 
-// window says during which time a run is measured, and which brokers' CPU time is counted.
+// window defines the period during which a run is measured, and the brokers whose CPU time is
+// counted.
 type window struct {
 	warmUp, duration time.Duration
 	brokers          []cpuSource
@@ -71,7 +72,7 @@ func newMeter() *meter {
 	return m
 }
 
-// restart resets all counts but that of the failures.
+// restart resets all counters except the failure count.
 func (m *meter) restart() {
 	m.records.Store(0)
 	m.bytes.Store(0)

@@ -261,7 +261,7 @@ func (p *producer) sendInTransactions(ctx context.Context, cl *kgo.Client, timeo
 func commit(ctx context.Context, cl *kgo.Client, records []*kgo.Record, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	defer context.AfterFunc(ctx, cl.Close)() // nothing else ends the wait for a record in flight
+	defer context.AfterFunc(ctx, cl.Close)() // only closing the client cancels an in-flight record
 	if err := cl.BeginTransaction(); err != nil {
 		return err
 	}

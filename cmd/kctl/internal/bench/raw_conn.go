@@ -26,7 +26,7 @@ type leader struct {
 	ranges  []recordio.OffsetRange
 }
 
-// leadersOf groups offset ranges by the leader of their partition. spans must not be empty.
+// leadersOf groups offset ranges by the leader of their partition. ranges must not be empty.
 func leadersOf(ctx context.Context, l *admin.Client, ranges []recordio.OffsetRange) (leaders []leader, _ error) {
 	topic := ranges[0].Log.Topic
 	cluster, err := l.Metadata(ctx, []string{topic})
@@ -57,8 +57,8 @@ type rawConn struct {
 	versions []kmsg.ApiVersionsResponseApiKey
 }
 
-// withRawConn connects to a broker, logs in as the client l does, and calls the function use. The
-// end of ctx closes the connection.
+// withRawConn connects to a broker, authenticates with the credentials of the client l, and calls
+// use. The connection is closed when ctx ends.
 func withRawConn(ctx context.Context, l *admin.Client, addr string, use func(*rawConn) error) error {
 	dial, _ := l.Kafka.OptValue(kgo.Dialer).(func(context.Context, string, string) (net.Conn, error))
 	mechanisms, _ := l.Kafka.OptValue(kgo.SASL).([]sasl.Mechanism)

@@ -36,7 +36,7 @@ func (q consumerOptions) rawWorkers(ctx context.Context, l *admin.Client, shares
 }
 
 // fetchRanges fetches the offset ranges of one leader's partitions, one request at a time. The
-// parameter limits is a client that only supplies the fetch sizes from its options.
+// client limits is used only to read the configured fetch sizes.
 func (q consumerOptions) fetchRanges(w *rawConn, limits *kgo.Client, from leader, m *meter) error {
 	request := kmsg.NewPtrFetchRequest()
 	request.MaxWaitMillis = int32(min(w.timeout/2, 500*time.Millisecond).Milliseconds())

@@ -68,7 +68,7 @@ func rawProducers(c *cli.Context, l *admin.Client, q load, m *meter) (workers []
 // prepareBatch builds a batch of generated records. It has at least one record, and otherwise at
 // most limit bytes before compression.
 func prepareBatch(size, limit int64, codec batch.Codec) (batch.Batch, error) {
-	const framing = 12 // the most bytes that a record takes beside its value
+	const framing = 12 // maximum overhead of a record, in bytes
 	values, err := recordio.NewGenerator(fmt.Sprint("size=", size))
 	if err != nil {
 		return nil, err
@@ -81,7 +81,7 @@ func prepareBatch(size, limit int64, codec batch.Codec) (batch.Batch, error) {
 	return w.Build()
 }
 
-// encodedRequest is an encoded request.
+// encodedRequest is a produce request in wire format, with the number of records that it contains.
 type encodedRequest struct {
 	bytes   []byte
 	records int64
@@ -107,7 +107,7 @@ func (r *rawLoad) prepare(w *rawConn, to leader) (requests []encodedRequest, ver
 	return requests, version
 }
 
-// inFlightRequest is a request that waits for its answer.
+// inFlightRequest is a request that is awaiting its response.
 type inFlightRequest struct {
 	records int64
 	sent    time.Time

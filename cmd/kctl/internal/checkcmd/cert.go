@@ -62,7 +62,7 @@ type sourcedCert struct {
 	*x509.Certificate
 	source            string
 	warnBefore        time.Duration // see certs.RenewalLeadTime
-	chainErr, warning error         // of its chain; see certs.VerifyResult
+	chainErr, warning error         // chain problems; see certs.VerifyResult
 }
 
 func checkCert(s *ui.Session, c *cli.Context, r *result) error {
@@ -89,7 +89,7 @@ func checkCert(s *ui.Session, c *cli.Context, r *result) error {
 	}
 	byEnd := func(a, b sourcedCert) int { return a.NotAfter.Compare(b.NotAfter) }
 	first := slices.MinFunc(all, byEnd)
-	if !c.IsSet("warn") && !c.IsSet("crit") { // as a broker judges them
+	if !c.IsSet("warn") && !c.IsSet("crit") { // use the same thresholds as a broker
 		hasTime := func(x sourcedCert) bool { return x.NotAfter.Sub(now) >= x.warnBefore }
 		if due := slices.DeleteFunc(slices.Clone(all), hasTime); len(due) > 0 {
 			first = slices.MinFunc(due, byEnd)
@@ -139,7 +139,8 @@ func storedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 	return all, nil
 }
 
-// verifyFile judges a key store. For a trust store, the verdict only lists all its certificates.
+// verifyFile verifies the certificate chain in a keystore. For a truststore, the result only lists
+// all its certificates.
 func verifyFile(c *cli.Context, file, password string, now time.Time) (v certs.VerifyResult, err error) {
 	role, caFile, err := roleAndCAFile(c, file)
 	if err != nil {
@@ -169,7 +170,7 @@ func verifyFile(c *cli.Context, file, password string, now time.Time) (v certs.V
 	}
 	v = certs.Verify(found, trusted, role, now)
 	if !asked {
-		v.Warning = nil // a key store seldom has its root
+		v.Warning = nil // a keystore rarely includes its root CA
 	}
 	return v, nil
 }
@@ -184,8 +185,9 @@ func readStore(c *cli.Context, file, password string) (data []byte, found []*x50
 	return data, found, nil
 }
 
-// roleAndCAFile returns what a file is for and where its CAs are: by the flags, or else by the names that
-// `kctl cluster certs` gives to a broker's files.
+// roleAndCAFile returns the role of a certificate file and the path of its CA file. They come from
+// --for and --ca, or else from the file names that `kctl cluster certs` uses in a broker's
+// directory.
 func roleAndCAFile(c *cli.Context, file string) (role certs.Role, caFile string, err error) {
 	roles := map[string]certs.Role{"cluster": certs.ClusterPort, "listener": certs.Listener, "client": certs.Client}
 	role = certs.AnyRole

@@ -1,4 +1,6 @@
-// Package checkcmd implements `kctl check`, whose exit statuses follow the convention of monitoring plugins.
+// Package checkcmd implements `kctl check`, which checks broker readiness, consumer lag and
+// certificate expiry for monitoring systems. Its output and exit statuses follow the Nagios plugin
+// convention: 0 is OK, 1 is a warning, 2 is critical and 3 is unknown.
 package checkcmd
 
 import (
@@ -92,9 +94,9 @@ func dialableAddr(addr string) string {
 	return addr
 }
 
-// probeReadiness returns why a broker is not ready, or its critical problems. If no trusted CAs are
-// given it accepts any certificate, as the probes of Kubernetes do: a probe dials an address that
-// no certificate names.
+// probeReadiness returns the reasons why a broker is not ready, and its critical problems. Without
+// trusted CAs it accepts any certificate, as Kubernetes probes do, because a probe connects to an
+// address that is not in the certificate.
 func probeReadiness(ctx context.Context, addr string, secure bool, roots *x509.CertPool) ([]string, error) {
 	url := "http://" + addr + "/readyz"
 	if secure {
@@ -113,7 +115,7 @@ func probeReadiness(ctx context.Context, addr string, secure bool, roots *x509.C
 		return nil, err
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusBadRequest && !secure { // how a TLS port answers plain text
+	if resp.StatusCode == http.StatusBadRequest && !secure { // a TLS port's response to plaintext
 		return probeReadiness(ctx, addr, true, roots)
 	}
 	var body struct {
@@ -130,7 +132,7 @@ func probeReadiness(ctx context.Context, addr string, secure bool, roots *x509.C
 	return append(body.Reasons, body.Critical...), nil
 }
 
-// result is the outcome of a check, for other formats than the line of a monitoring plugin.
+// result is the outcome of a check, as printed in structured output formats such as JSON.
 type result struct {
 	status  int
 	message string
@@ -139,8 +141,8 @@ type result struct {
 
 var statusNames = []string{exit.OK: "OK", Warning: "WARNING", Critical: "CRITICAL", Unknown: "UNKNOWN"}
 
-// asCheckError gives the status UNKNOWN to an error that is not the result of a check. A usage error
-// would otherwise exit with 2, which means CRITICAL.
+// asCheckError gives the exit status UNKNOWN to an error that is not the result of a check. A usage
+// error would otherwise exit with 2, which means CRITICAL.
 func asCheckError(err error) error {
 	if f, ok := errors.AsType[*exit.Error](err); err == nil || ok && f.CheckResult {
 		return err
@@ -148,9 +150,10 @@ func asCheckError(err error) error {
 	return &exit.Error{Status: Unknown, Text: "UNKNOWN", Err: err, CheckResult: true}
 }
 
-// PrintFailure prints any error of an invocation of `kctl check` as its verdict, and returns the error
-// for the exit status. Monitoring systems read stdout, and some append stderr to it, so the verdict
-// goes only to stdout. With a format such as JSON, it remains an error message on stderr.
+// PrintFailure prints any error from `kctl check` as the result of the check, and returns an error
+// that carries the exit status. Monitoring systems read stdout, and some append stderr to it, so
+// the result goes only to stdout. With a format such as JSON, it remains an error message on
+// stderr.
 func PrintFailure(s *ui.Session, inv cmdline.Invocation, err error) error {
 	err = asCheckError(err)
 	for _, f := range inv.Flags {

@@ -72,7 +72,7 @@ func checkLag(s *ui.Session, c *cli.Context, r *result) error {
 	if g.DueLag() == nil {
 		return unknown
 	}
-	lag, behind, age, measured := *g.DueLag(), 0.0, "an unknown time", "U" // as Nagios writes it
+	lag, behind, age, measured := *g.DueLag(), 0.0, "an unknown time", "U" // U means unknown in Nagios
 	if t := g.TimeLag(); t != nil {
 		behind, age, measured = *t, fmt.Sprintf("%.1fs", *t), fmt.Sprintf("%.3fs", *t)
 	}

@@ -33,10 +33,11 @@ func (tree Tree) Run(t *testing.T, env map[string]string, line string) (stdout, 
 	return out.String(), errOut.String(), status
 }
 
-// ExpectUsageErrors checks that each line is a usage error with the given text, before kctl connects.
+// ExpectUsageErrors checks that each command line fails with a usage error that contains the given
+// text, before kctl connects.
 func (tree Tree) ExpectUsageErrors(t *testing.T, lines map[string]string) {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0") // never answers, so a command that connects times out
+	l, err := net.Listen("tcp", "127.0.0.1:0") // never responds, so a command that connects times out
 	if err != nil {
 		t.Fatal(err)
 	}

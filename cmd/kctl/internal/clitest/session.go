@@ -1,4 +1,5 @@
-// Package clitest holds the fixtures that the tests of several kctl packages share.
+// Package clitest holds the fixtures that the tests of several kctl packages share: a [Session]
+// with captured output, and a [Tree] that runs the commands of one package.
 package clitest
 
 import (

@@ -21,18 +21,19 @@ import (
 
 const (
 	authorityLifetime  = 20 * 365 * 24 * time.Hour
-	clockSkewAllowance = time.Hour // certificates are valid from so long ago: other clocks may lag
+	clockSkewAllowance = time.Hour // certificates are backdated, for clocks that lag
 )
 
-// certAuthority is a certificate authority. If its key pair is zero, it makes self-signed certificates.
+// certAuthority is a certificate authority (CA). If its key pair is the zero value, it creates
+// self-signed certificates.
 type certAuthority struct {
 	pair    tls.Certificate
 	now     time.Time
 	unsaved []byte // the key pair as PEM, if it is new
 }
 
-// openAuthority is readAuthority, but saves a new authority. The file base+".pem" gets the
-// certificate without the key.
+// openAuthority is like readAuthority, but saves the CA if it is new. It also writes the
+// certificate, without the key, to the file base+".pem".
 func openAuthority(base, name string, now time.Time) (*certAuthority, error) {
 	a, err := readAuthority(base, name, now)
 	if err != nil {
@@ -46,7 +47,8 @@ func openAuthority(base, name string, now time.Time) (*certAuthority, error) {
 	return a, vfs.WriteUserFile(base+".pem", a.certificate(), 0o644, 0o755)
 }
 
-// readAuthority reads a certificate authority from the file base+".key", or makes one in memory.
+// readAuthority reads a CA from the file base+".key", or creates one in memory if the CA does not
+// exist yet.
 func readAuthority(base, name string, now time.Time) (*certAuthority, error) {
 	a := &certAuthority{now: now}
 	data, err := os.ReadFile(base + ".key")
@@ -70,7 +72,7 @@ func readAuthority(base, name string, now time.Time) (*certAuthority, error) {
 	return a, nil
 }
 
-// newAuthority returns the key and certificate of a new authority as PEM.
+// newAuthority returns the key and certificate of a new CA as PEM.
 func newAuthority(name string, now time.Time) ([]byte, error) {
 	usage := x509.KeyUsageCertSign | x509.KeyUsageCRLSign
 	template := x509.Certificate{IsCA: true, MaxPathLenZero: true, KeyUsage: usage}

@@ -25,7 +25,8 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// brokerPropertiesTemplate is the server.properties of a broker; DIR stands for its directory.
+// brokerPropertiesTemplate is the server.properties file of a broker. DIR is a placeholder for the
+// broker's certificate directory.
 const brokerPropertiesTemplate = `# Between brokers
 karst.cluster.tls.cert=DIR/cluster.pem
 karst.cluster.tls.key=DIR/cluster.pem
@@ -179,7 +180,8 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 	return rows, err
 }
 
-// noteNewAuthorities tells a first run from a renewal that is typed in the wrong directory.
+// noteNewAuthorities notifies the user if the command will create a new CA. That is expected on the
+// first run, but on a renewal it means that the command was run in the wrong directory.
 func noteNewAuthorities(s *ui.Session, dir string) {
 	missing := slices.DeleteFunc([]string{"ca.key", clusterCAKey}, func(name string) bool {
 		_, err := os.Stat(filepath.Join(dir, name))
@@ -193,8 +195,8 @@ func noteNewAuthorities(s *ui.Session, dir string) {
 	}
 }
 
-// checkAuthorities fails unless the authorities in dir, or new ones, can issue certificates of
-// this lifetime. It writes nothing.
+// checkAuthorities returns an error unless the CAs in dir, or new ones, can issue certificates with
+// the given lifetime. It writes nothing.
 func checkAuthorities(dir string, now time.Time, lifetime time.Duration) error {
 	// A broker's machine has only that broker's directory, without the certificate authorities.
 	// Creating new authorities there would cut the broker off from the cluster.
@@ -219,7 +221,8 @@ func checkAuthorities(dir string, now time.Time, lifetime time.Duration) error {
 	return nil
 }
 
-// issuer is the directory with the secrets that all brokers of a cluster share.
+// issuer holds the CAs and keys that all brokers of a cluster share, as loaded from the certificate
+// directory.
 type issuer struct {
 	clients, cluster *certAuthority
 	// The contents of the CA file and of the gossip key file that each broker gets. During a

@@ -1,4 +1,9 @@
 // Package clustercmd implements `kctl cluster` and `kctl broker`.
+//
+// The commands that report status and health, drain brokers and change the membership send requests
+// to a running cluster. `kctl cluster recover` works on a stopped broker's data directory. The
+// certs, setup and rotate commands maintain a local directory with the cluster's certificate
+// authorities (CAs), shared keys and per-broker files, which the operator copies to the brokers.
 package clustercmd
 
 import (

@@ -18,8 +18,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// printStranded lists the replicas that cannot move off a broker. Consecutive partitions of a
-// topic share a line if giving them up has the same outcome.
+// printStranded lists the replicas that cannot be reassigned off a broker. Consecutive partitions
+// of a topic share a line if abandoning their replicas has the same outcome.
 func printStranded(s *ui.Session, id int32, all []kctlmsg.StrandedReplica) {
 	if len(all) == 0 {
 		return
@@ -36,8 +36,8 @@ func printStranded(s *ui.Session, id int32, all []kctlmsg.StrandedReplica) {
 	}
 }
 
-// outcomeIfAbandoned says what becomes of a partition if the decommission abandons a replica that
-// cannot be moved.
+// outcomeIfAbandoned describes what happens to a partition if the decommission abandons a replica
+// that cannot be reassigned.
 func outcomeIfAbandoned(r kctlmsg.StrandedReplica) (text string) {
 	switch {
 	case !r.Lost && len(r.AlsoDown) > 0:

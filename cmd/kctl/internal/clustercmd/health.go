@@ -48,7 +48,7 @@ type healthResult struct {
 	healthy  bool
 	findings []health.Finding
 	reasons  int   // how many causes make the cluster unhealthy; the other findings are effects or advice
-	err      error // why the cluster could not be examined
+	err      error // why the cluster could not be checked
 }
 
 func healthColumns() []output.Column[healthResult] {
@@ -132,8 +132,9 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 	}
 }
 
-// untilHealthy looks again until the cluster is healthy or ctx ends, and returns the last verdict.
-// It drops a look that the end of ctx has cut short, which would blame brokers for their silence.
+// untilHealthy repeats the health check until the cluster is healthy or ctx ends, and returns the
+// last result. It discards a check that was interrupted by the end of ctx, because that check would
+// wrongly report brokers as unresponsive.
 func untilHealthy(ctx context.Context, v *healthResult, probe func() *healthResult) *healthResult {
 	for !v.healthy && timeutil.Sleep(ctx.Done(), 100*time.Millisecond) {
 		if next := probe(); next.healthy || ctx.Err() == nil {
@@ -143,13 +144,13 @@ func untilHealthy(ctx context.Context, v *healthResult, probe func() *healthResu
 	return v
 }
 
-// printHealthy keeps the warnings out of the standard output, which scripts compare.
+// printHealthy prints HEALTHY to stdout, which scripts compare, and any warnings to stderr.
 func printHealthy(s *ui.Session, found []health.Finding) error {
 	fmt.Fprintln(s.Out, "HEALTHY")
 	if len(found) == 0 {
 		return nil
 	}
-	if err := s.Flush(); err != nil { // or it would be the last line, below the findings
+	if err := s.Flush(); err != nil { // print HEALTHY before the findings
 		return err
 	}
 	err := printFindings(s.Stderr, ui.ReportWidth(s), found)
@@ -157,7 +158,8 @@ func printHealthy(s *ui.Session, found []health.Finding) error {
 	return err
 }
 
-// countByID names the kinds of some findings: "log-damaged, low-min-isr (500)".
+// countByID lists the ids of the findings, with a count for each id that occurs more than once:
+// "broker-down, low-min-isr (500)".
 func countByID(found []health.Finding) string {
 	var ids []string
 	counts := map[string]int{}
@@ -175,8 +177,9 @@ func countByID(found []health.Finding) string {
 	return strings.Join(ids, ", ")
 }
 
-// recheck renews a good verdict that has got old, from a second survey. What has delayed it may be
-// a fault that had only just begun, so the verdict is unknown if that survey has failed.
+// recheck updates a healthy result that has become stale, using a second snapshot of the cluster.
+// The delay may have been caused by a failure that had only just begun, so the health is unknown if
+// the second snapshot has failed.
 func (v *healthResult) recheck(sn health.Cluster, err error, least int) {
 	if err != nil {
 		v.healthy, v.err = false, fmt.Errorf("the cluster's health is unknown: %w", err)
@@ -209,8 +212,9 @@ func healthReasons(sn health.Cluster, least int) []health.Finding {
 	})
 }
 
-// findingsAfterWaiting takes at most a second, because a rolling restart goes on with the verdict.
-// The groups come last, since their coordinators may still be loading.
+// findingsAfterWaiting returns the remaining warnings once --wait has found the cluster healthy. It
+// takes at most a second, because a rolling restart is waiting for the result. Groups are checked
+// last, since their coordinators may still be loading.
 func findingsAfterWaiting(ctx context.Context, s *ui.Session, l *admin.Client, sn health.Cluster) []health.Finding {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -273,7 +277,7 @@ func (v *healthResult) unhealthyError(s *ui.Session) error {
 	if err := printFindings(s.Out, ui.ReportWidth(s), v.findings); err != nil {
 		return err
 	}
-	reasons := humanize.Count(max(1, v.reasons), "reason") // the cause of a reason may itself be only advice
+	reasons := humanize.Count(max(1, v.reasons), "reason") // a reason's root cause may be only a warning
 	return &exit.Error{Status: exit.Unhealthy, Text: "UNHEALTHY (" + reasons + ")"}
 }
 

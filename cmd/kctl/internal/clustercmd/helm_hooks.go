@@ -15,22 +15,23 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// This file has what the hooks of the Helm chart need, because the image has no shell.
+// This file contains the features that the Helm chart's hooks need, because the image has no shell.
 
 const (
-	// waitWhileVariable is no flag, because an image whose kctl lacks a flag would not wait at all.
+	// waitWhileVariable is an environment variable and not a flag, because an image with an older
+	// kctl would reject an unknown flag and not wait at all.
 	waitWhileVariable = "KCTL_WAIT_WHILE_RESOLVES"
 	waitWhileHelp     = "If the environment variable " + waitWhileVariable + " is set to a host name, the command " +
 		"stops waiting (exit status 10) as soon as that name no longer resolves."
 	lookupInterval = 2 * time.Second
 )
 
-// waitWhileResolves runs wait, and ends it early when a name server says that name does not exist. An
-// empty name never ends it.
+// waitWhileResolves runs wait, and cancels it early if DNS reports that name does not exist. With
+// an empty name, it just runs wait.
 //
-// The brokers cannot tell a peer that restarts from one that is stopped for good, but Kubernetes
-// can: the cluster's Service is gone. The first lookup comes after a pause, so that it does not put
-// a Service that is just being deleted into the name server's cache.
+// The brokers cannot distinguish a peer that is restarting from one that has stopped permanently,
+// but Kubernetes can: in the second case the cluster's Service is deleted. The first lookup is
+// delayed, so that it does not put a Service that is being deleted into the name server's cache.
 func waitWhileResolves(ctx context.Context, name string, lookup func(context.Context, string) ([]string, error),
 	wait func(context.Context) error,
 ) error {
@@ -63,7 +64,8 @@ func idsBelowFlag() cli.Flag {
 	return &cli.IntFlag{Name: "ids-below", Usage: "exit with status 7 unless all broker IDs are below `N`"}
 }
 
-// checkIDsBelow refuses if a cluster that keeps only the ids below the flag's would lose a member.
+// checkIDsBelow implements --ids-below. It returns an error if scaling the cluster down to the
+// broker IDs below the flag's value would drop a current member.
 func checkIDsBelow(c *cli.Context, sn health.Cluster) error {
 	if !c.IsSet("ids-below") {
 		return nil

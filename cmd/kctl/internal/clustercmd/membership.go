@@ -162,7 +162,8 @@ func isTimeout(err error) bool {
 	return status == exit.Timeout
 }
 
-// showOrCancel is a decommission with --status, which wins, or with --cancel.
+// showOrCancel implements `kctl cluster decommission` with --status or --cancel. If both are set,
+// --status takes precedence.
 func showOrCancel(l *admin.Client, c *cli.Context, id int32, ask brokerops.DecommissionFunc) (*brokerChange, error) {
 	s := l.Session
 	if c.Bool("status") {
@@ -193,7 +194,7 @@ func showOrCancel(l *admin.Client, c *cli.Context, id int32, ask brokerops.Decom
 	return &brokerChange{id, p.Left, textForStatus(status, status, "cancelled")}, err
 }
 
-// evacuate runs a decommission with a progress bar, and says how it has ended.
+// evacuate runs a decommission with a progress bar, and prints the result.
 func evacuate(l *admin.Client, c *cli.Context, sn health.Cluster, e *brokerops.Decommission) (*brokerChange, error) {
 	s, id, planned := l.Session, e.Broker, *cmp.Or(e.Plan, &kctlmsg.RebalancePlan{})
 	bar := admin.NewReassignmentProgress(s, planned.Bytes)
@@ -232,8 +233,9 @@ func evacuate(l *admin.Client, c *cli.Context, sn health.Cluster, e *brokerops.D
 	return &brokerChange{id, e.Left, status}, err
 }
 
-// leftoverDataText ends the sentence about a broker that is out. A dead broker may hold the last copy of
-// a partition that this or an earlier command gave up.
+// leftoverDataText returns the end of the message about a removed broker, which states whether its
+// data can be deleted. A dead broker may hold the last copy of a partition that this or an earlier
+// command abandoned.
 func leftoverDataText(sn health.Cluster, e *brokerops.Decommission) (text string) {
 	if len(e.Abandon) > 0 {
 		text = fmt.Sprintf(", and %d abandoned", len(e.Abandon))
@@ -254,7 +256,7 @@ func printRemainingReplicas(s *ui.Session, id int32, p kctlmsg.DecommissionProgr
 }
 
 // removeBroker asks the controller to remove a broker. If that broker is the controller, it first
-// hands the leadership to another broker.
+// transfers the controller role to another broker.
 func removeBroker(ctx context.Context, l *admin.Client, q kctlmsg.RemoveRequest) error {
 	sn, err := admin.TakeSnapshot(ctx, l)
 	if err == nil && sn.Controller == q.Broker {
@@ -263,7 +265,7 @@ func removeBroker(ctx context.Context, l *admin.Client, q kctlmsg.RemoveRequest)
 	if err != nil {
 		return err
 	}
-	b, closeIt, err := dialBroker(l, sn, sn.RespondingBroker) // during an election it waits for the next controller
+	b, closeIt, err := dialBroker(l, sn, sn.RespondingBroker) // during an election, it waits for the new controller
 	if err != nil {
 		return err
 	}

@@ -13,10 +13,11 @@ import (
 	"github.com/karstlog/karst/internal/ops"
 )
 
-// brokerChange is what a command has done to a broker, or would do.
+// brokerChange is the result of a command that changes a broker, or the planned result in a dry
+// run.
 type brokerChange struct {
 	broker int32
-	count  int // of its replicas or leaderships
+	count  int // number of replicas or partitions led
 	status string
 }
 
@@ -70,13 +71,13 @@ func recoverAction(s *ui.Session, do func(*cli.Context, *recoveryResult) error) 
 	})
 }
 
-// run carries out a change of a data directory, and notes its status.
+// run runs a change to a data directory, and records its status.
 func (r *recoveryResult) run(s *ui.Session, c *cli.Context, dir string, ch ops.Change) (err error) {
 	r.status, err = cmdline.RunChange(s, c, ops.Client{ClusterLabel: dir}, ch)
 	return err
 }
 
-// textForStatus chooses the words for a plan or those for a deed.
+// textForStatus returns would for a dry run, and did otherwise.
 func textForStatus(status, would, did string) string {
 	if status == ops.Planned {
 		return would

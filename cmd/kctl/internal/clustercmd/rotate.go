@@ -114,7 +114,7 @@ func rotate(s *ui.Session, c *cli.Context) (*rotationStep, error) {
 	switch {
 	case step == "check" && due == "add":
 		used := state.path
-		if state.isCA() { // no broker has the authority's key
+		if state.isCA() { // brokers have the CA's certificate, not its key
 			used = strings.TrimSuffix(used, ".key") + ".pem"
 		}
 		fmt.Fprintf(s.Out, "every broker uses and accepts only %s\n", used)
@@ -145,7 +145,8 @@ func rotate(s *ui.Session, c *cli.Context) (*rotationStep, error) {
 }
 
 // awaitBrokers waits until every registered broker reports that it uses the secret's current files.
-// A faulty certificate alone holds it up only with verify, since the next step may replace that.
+// An invalid certificate alone prolongs the wait only if verify is set, since the next step may
+// replace that certificate.
 func awaitBrokers(s *ui.Session, c *cli.Context, state sharedSecret, verify bool) error {
 	_, want, err := state.fileForBrokers()
 	if err != nil {
@@ -162,7 +163,7 @@ func awaitBrokers(s *ui.Session, c *cli.Context, state sharedSecret, verify bool
 		switch {
 		case err != nil && (behind == nil || exit.IsDenied(err)):
 			return err
-		case err == nil && (ctx.Err() == nil || behind == nil): // at the timeout all seem silent
+		case err == nil && (ctx.Err() == nil || behind == nil): // at the timeout, all brokers seem unresponsive
 			behind = brokersMissingKeys(sn, state.isCA(), want)
 			if verify || len(behind) > 0 {
 				behind = append(behind, faultyCertificates(sn)...)
@@ -184,7 +185,8 @@ func awaitBrokers(s *ui.Session, c *cli.Context, state sharedSecret, verify bool
 	}
 }
 
-// faultyCertificates returns what the brokers have found wrong with the files of their cluster ports.
+// faultyCertificates returns the problems that the brokers report with the certificate files of
+// their cluster ports.
 func faultyCertificates(sn health.Cluster) (reasons []string) {
 	for _, m := range sn.Members() {
 		for _, c := range m.Node.Certificates {

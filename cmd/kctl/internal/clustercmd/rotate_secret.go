@@ -19,23 +19,25 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A secret that all brokers share is replaced in three steps, and any two brokers that are at most
-// one step apart can talk. The directory of `kctl cluster certs` holds the state in file names:
+// A secret that all brokers share is rotated in three steps, so that any two brokers that are at
+// most one step apart can communicate. The state is stored as files in the directory of `kctl
+// cluster certs`. Here A is the old secret and B is the new one:
 //
-//	step   FILE   FILE.next   FILE.old
-//	       A
-//	add    A      B                      all accept B
-//	use    B                  A          all use B
-//	drop   B                             all refuse A
+//	step  FILE  FILE.next  FILE.old
+//	      A
+//	add   A     B                    all accept B
+//	use   B                A         all use B
+//	drop  B                          all reject A
 //
-// The brokers' directories are derived from these, so a step that was interrupted can be repeated.
+// The brokers' directories are derived from these files, so an interrupted step can be repeated.
 
 const (
 	clusterCAKey = "cluster-ca.key"
 	gossipKey    = "gossip.key"
 )
 
-// sharedSecret is one shared secret during a rotation: the contents of FILE, FILE.next and FILE.old.
+// sharedSecret is the rotation state of the cluster CA or the gossip key: the contents of FILE,
+// FILE.next and FILE.old.
 type sharedSecret struct {
 	path               string
 	current, next, old []byte // nil: no such file
@@ -90,7 +92,7 @@ func (s sharedSecret) performNextStep(now time.Time) (err error) {
 	return vfs.WriteUserFile(s.path+".next", fresh, 0o600, 0o755)
 }
 
-// newSharedKey returns the file of a gossip key or a store key.
+// newSharedKey returns the file contents for a new random gossip key or object store key.
 func newSharedKey() []byte {
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // it never fails
@@ -122,7 +124,7 @@ func (s sharedSecret) fileForBrokers() (file []byte, ring kctlmsg.KeyRing, err e
 	return file, ring, nil
 }
 
-// brokerDirs returns the brokers' directories beside the secret.
+// brokerDirs returns the broker directories that are next to the secret's file.
 func (s sharedSecret) brokerDirs() (dirs []string) {
 	root := filepath.Dir(s.path)
 	found, _ := fs.Glob(os.DirFS(root), "*/"+gossipKey) // the pattern is valid
@@ -176,8 +178,8 @@ func (s sharedSecret) writeToBrokerDirs(now time.Time) (dirs []string, err error
 	return dirs, err
 }
 
-// reissue replaces a broker's certificate if the current authority has not signed it. The new
-// certificate has the same hosts and lifetime.
+// reissue replaces a broker's certificate if the current CA has not signed it. The new certificate
+// has the same hosts and lifetime.
 func (s sharedSecret) reissue(dir string, now time.Time) error {
 	path := filepath.Join(dir, "cluster.pem")
 	old, err := tls.LoadX509KeyPair(path, path)

@@ -38,7 +38,8 @@ func readBrokerFiles(t *testing.T, dir string) brokerFiles {
 	return f
 }
 
-// accepts counts which of another broker's certificate and gossip key pass.
+// accepts returns how many of another broker's two credentials, its certificate and its gossip key,
+// these files accept.
 func (f brokerFiles) accepts(other brokerFiles) (n int) {
 	if _, err := other.leaf.Verify(x509.VerifyOptions{Roots: f.roots, DNSName: "192.0.2.1"}); err == nil {
 		n++

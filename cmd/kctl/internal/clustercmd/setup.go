@@ -19,10 +19,12 @@ import (
 )
 
 // setup is one run of `kctl cluster setup`. It extends the directory of `kctl cluster certs`, whose
-// top holds what must last: the secrets and the inventory. Each run derives the hosts' directories
-// from those and from the shared settings, so the brokers cannot come to differ, and a run that has
-// failed halfway can be repeated. No machine is contacted; what only a machine knows is checked
-// there, by the package's script karst-configure.
+// top level holds the persistent state: the secrets and the host inventory.
+//
+// Each run regenerates the host directories from that state and from the shared settings. The
+// brokers' configurations therefore cannot drift apart, and a run that fails halfway can be
+// repeated. No host is contacted. Anything that can be checked only on a host is checked there by
+// the package's karst-configure script.
 type setup struct {
 	s        *ui.Session
 	dir      string // absolute
@@ -31,21 +33,22 @@ type setup struct {
 	inventory
 	origin   origin
 	brokers  []*hostPlan
-	losses   []string        // what the brokers would give up with the new settings
+	losses   []string        // what the new settings would disable
 	password string          // of the first admin; empty if it is kept elsewhere
-	profiles *admin.Profiles // nil: the user's file stays as it is
+	profiles *admin.Profiles // nil if the profile file is not changed
 }
 
-// origin says what a run has found in its directory.
+// origin describes what a run found in its directory.
 type origin int
 
 const (
-	newCluster     origin = iota // nothing that a broker can have got
-	adoptedCluster               // the authorities of `kctl cluster certs`
+	newCluster     origin = iota // nothing that a broker could be using
+	adoptedCluster               // CAs created by `kctl cluster certs`
 	knownCluster                 // an inventory with hosts
 )
 
-// minBrokersForHA is how many brokers and zones it takes to lose one and go on.
+// minBrokersForHA is the number of brokers, and of zones, that a cluster needs to tolerate the
+// failure of one.
 const minBrokersForHA = 3
 
 func clusterSetupCommand(s *ui.Session) *cli.Command {
@@ -106,7 +109,7 @@ func setUpCluster(s *ui.Session, c *cli.Context) ([]*hostPlan, error) {
 	return u.brokers, nil
 }
 
-// plan reads and checks everything, and writes nothing.
+// plan reads and validates all input, and writes nothing.
 func (u *setup) plan(c *cli.Context) (err error) {
 	if u.lifetime, err = parseLifetime(c); err != nil {
 		return err
@@ -132,8 +135,8 @@ func (u *setup) plan(c *cli.Context) (err error) {
 	return u.planProfile()
 }
 
-// planProfile adds the profile, or renews its addresses. It never makes it the current one, which
-// would send the commands of every shell to this cluster.
+// planProfile plans to add the kctl profile, or to update its addresses. It never makes the profile
+// current, because that would direct the commands in all of the user's shells to this cluster.
 func (u *setup) planProfile() error {
 	file, err := admin.UserProfilesPath(u.s)
 	if err != nil {

@@ -12,17 +12,19 @@ import (
 	"github.com/karstlog/karst/internal/node/configload"
 )
 
-// A broker that was configured by hand is adopted from the file HOST.adopt, into which the operator
-// has fetched its server.properties, followed by its variables. That gives its id and zone, and
-// proves that the shared settings lose nothing with which it runs.
+// A manually configured broker is adopted from the file HOST.adopt, into which the operator has
+// copied the broker's server.properties, followed by its environment variables. The file supplies
+// the broker's ID and zone, and lets setup verify that the shared settings drop none of the
+// broker's current settings.
 const (
 	adoptSuffix   = ".adopt"
 	adoptionSteps = "follow docs/cluster.md#adopt-a-cluster, or use a different --dir for a new cluster"
-	// anyValue stands for a value that is in a file on the broker's machine.
+	// anyValue is a placeholder for a value that is stored in a file on the broker's host.
 	anyValue = "..."
 )
 
-// thirdPartyVariables are the variables of other libraries for which a broker has a setting.
+// thirdPartyVariables maps environment variables of the AWS SDK and the Go runtime to the
+// equivalent broker settings.
 var thirdPartyVariables = map[string]string{
 	"AWS_ACCESS_KEY_ID": "karst.store.access.key", "AWS_SECRET_ACCESS_KEY": "karst.store.secret.key",
 	"AWS_ENDPOINT_URL": "karst.store.endpoint", "AWS_ENDPOINT_URL_S3": "karst.store.endpoint",
@@ -55,7 +57,8 @@ func (u *setup) adopt(name string) error {
 	return nil
 }
 
-// readSettings returns the broker settings that a file's properties and variables give.
+// readSettings returns the broker settings that are defined by the properties and environment
+// variables in a file.
 func (u *setup) readSettings(file string) (map[string]string, error) {
 	text, err := u.s.ReadText(file)
 	if err != nil {
@@ -84,7 +87,8 @@ func (u *setup) readSettings(file string) (map[string]string, error) {
 	return found, err
 }
 
-// checkNothingLost fails if the settings that an adopted host gets lack one that it has.
+// checkNothingLost returns an error if an adopted host currently uses a setting that is missing
+// from gets, its new settings, or that has a different value there.
 func (u *setup) checkNothingLost(h *host, gets map[string]string, sharedFile string) error {
 	var lost []string
 	for _, name := range slices.Sorted(maps.Keys(h.adopted)) {

@@ -18,14 +18,15 @@ import (
 
 const (
 	inventoryFile = "setup.json"
-	hostsFile     = "hosts" // the first name of each host, for the loops of a shell
+	hostsFile     = "hosts" // each host's first name, for shell loops
 	settingsFile  = "server.properties"
 	storeKey      = "store.key"
 	adminUser     = "admin"
 	adminPassword = "admin.pw"
 )
 
-// isReservedName reports whether the directory of a set-up, or that of a host, has a use for a name.
+// isReservedName reports whether setup itself uses a file name, in its top-level directory or in a
+// host's directory.
 func isReservedName(name string) bool {
 	return slices.Contains([]string{
 		inventoryFile, hostsFile, settingsFile, storeKey, adminPassword, gossipKey, clusterCAKey, firstusers.FileName,
@@ -33,16 +34,18 @@ func isReservedName(name string) bool {
 	}, name)
 }
 
-// exists counts a file that cannot be examined as present, so that reading it reports why.
+// exists reports whether a file exists. A file that cannot be examined counts as existing, so that
+// reading it reports the error.
 func exists(path string) bool {
 	_, err := os.Lstat(path)
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// checkSecrets fails if a secret is damaged, or is missing although brokers may have it.
+// checkSecrets returns an error if a secret is corrupt, or is missing although brokers may already
+// be using it.
 func (u *setup) checkSecrets() (err error) {
 	for _, name := range []string{"ca.key", clusterCAKey, gossipKey, storeKey} {
-		needed := u.origin == knownCluster || u.origin == adoptedCluster && name != storeKey // adopt decides on that
+		needed := u.origin == knownCluster || u.origin == adoptedCluster && name != storeKey // adopt checks the store key
 		if exists(u.path(name)) {
 			err = cmp.Or(err, u.checkKey(name))
 		} else if needed {
@@ -64,8 +67,8 @@ func (u *setup) checkSecrets() (err error) {
 	return err
 }
 
-// checkKey checks the gossip key or the store key, which have the same form. It leaves other keys
-// to checkAuthorities.
+// checkKey validates the gossip key or the object store key, which have the same format. The CA
+// keys are validated by checkAuthorities.
 func (u *setup) checkKey(name string) error {
 	if name != gossipKey && name != storeKey {
 		return nil
@@ -77,9 +80,10 @@ func (u *setup) checkKey(name string) error {
 	return exit.Wrap(u.path(name), err)
 }
 
-// write keeps an order after which any failure can be followed by the same command. An inventory
-// without hosts tells a new cluster's authorities from adopted ones. The hosts are listed when all
-// secrets exist, and before any of them is in a host's directory.
+// write writes all files, in an order that allows the same command to be rerun after any failure.
+// For a new cluster it first writes an inventory without hosts, so that a rerun does not mistake
+// the new CAs for adopted ones. The hosts are added to the inventory once all secrets exist, and
+// before any secret is copied to a host's directory.
 func (u *setup) write() error {
 	u.s.Owners.Add(u.dir)
 	if u.origin == newCluster {
@@ -116,7 +120,7 @@ func (u *setup) write() error {
 }
 
 func (u *setup) writeInventory(v inventory) error {
-	text, _ := json.MarshalIndent(v, "", "  ") // it has only texts and numbers
+	text, _ := json.MarshalIndent(v, "", "  ") // only strings and numbers, so it cannot fail
 	if err := vfs.WriteUserFile(u.path(inventoryFile), append(text, '\n'), 0o644, 0o700); err != nil {
 		return err
 	}
@@ -127,8 +131,8 @@ func (u *setup) writeInventory(v inventory) error {
 	return vfs.WriteUserFile(u.path(hostsFile), names, 0o644, 0o700)
 }
 
-// writeAdmin writes the password and its hashes. They have no time of request, so a broker that
-// joins later does not bring back an admin who was deleted.
+// writeAdmin writes the admin password and its hashes. The user entry has no request timestamp, so
+// a broker that joins later does not recreate an admin who was deleted.
 func (u *setup) writeAdmin() error {
 	if u.password == "" {
 		return nil

@@ -18,24 +18,25 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// inventory is what the runs of `kctl cluster setup` remember.
+// inventory is the state that `kctl cluster setup` stores between runs.
 type inventory struct {
 	Profile string  `json:"profile"`
 	Hosts   []*host `json:"hosts"`
 }
 
 type host struct {
-	Names   []string `json:"names"` // its certificates cover all, and it advertises the first
+	Names   []string `json:"names"` // all are in its certificates; the first is advertised
 	ID      int      `json:"id"`
 	Zone    string   `json:"zone,omitempty"`
 	Removed bool     `json:"removed,omitempty"` // it stays listed, so that no other host gets its id
 
-	adopted map[string]string // the settings with which it runs, if this run adopts it
+	adopted map[string]string // its current settings, if this run adopts it
 }
 
 func (h *host) name() string { return h.Names[0] }
 
-// addNames drops none, because a broker refuses a renewal that lacks a name of its certificate.
+// addNames adds names to the host. Names are never removed, because a broker rejects a renewed
+// certificate that is missing a name from its current one.
 func (h *host) addNames(names []string) {
 	for _, name := range names {
 		if !h.hasName(name) {
@@ -95,8 +96,9 @@ func (u *setup) readInventory() error {
 	return exit.Wrap(u.path(inventoryFile), err)
 }
 
-// unlistedHosts returns the hosts that have certificates or fetched settings in the directory, but are
-// not in the inventory. They may be running, with ids that only their settings tell.
+// unlistedHosts returns the hosts that have certificates or a HOST.adopt file in the directory, but
+// are not in the inventory. Their brokers may be running, with IDs that are recorded only in their
+// settings.
 func (u *setup) unlistedHosts() (names []string) {
 	issued, _ := fs.Glob(os.DirFS(u.dir), "*/cluster.pem") // the patterns are valid
 	fetched, _ := fs.Glob(os.DirFS(u.dir), "*"+adoptSuffix)
@@ -110,7 +112,7 @@ func (u *setup) unlistedHosts() (names []string) {
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return u.find(name) != nil })
 }
 
-// changeHosts applies the command line to the inventory. Hosts that it does not name stay.
+// changeHosts adds and removes the hosts on the command line. Other hosts stay in the inventory.
 func (u *setup) changeHosts(args, remove []string) error {
 	for _, name := range u.unlistedHosts() {
 		if err := u.adopt(name); err != nil {
@@ -147,7 +149,7 @@ func (u *setup) changeHosts(args, remove []string) error {
 	}
 	for _, h := range u.members() {
 		store := u.path(h.name(), "listener.pem")
-		if pair, err := tls.LoadX509KeyPair(store, store); err == nil { // else it is new, or is mended now
+		if pair, err := tls.LoadX509KeyPair(store, store); err == nil { // a missing or corrupt one is reissued
 			h.addNames(certs.Hosts(pair.Leaf))
 		}
 	}

@@ -24,7 +24,7 @@ import (
 const (
 	// installDir is where karst-configure puts a host's files.
 	installDir = "/etc/karst/certs"
-	// hostPlaceholder stands for each host's first name in the shared settings.
+	// hostPlaceholder is replaced by each host's first name in the shared settings.
 	hostPlaceholder = "{host}"
 	settingsHeading = "# Written by `kctl cluster setup`. Change the shared settings instead: " +
 		"the next copy replaces this file.\n"
@@ -40,8 +40,8 @@ type hostPlan struct {
 	uncovered   []string          // the advertised names that its certificate would not cover
 }
 
-// isSetBySetup reports whether a setting follows from the hosts or the secrets, so that the shared
-// settings must not have it.
+// isSetBySetup reports whether setup derives a setting from the hosts or the secrets, in which case
+// the shared settings must not contain it.
 func isSetBySetup(name string) bool {
 	return slices.Contains([]string{
 		"node.id", "broker.id", "broker.rack", "karst.store.key", "karst.admin.user", "karst.admin.password",
@@ -49,7 +49,8 @@ func isSetBySetup(name string) bool {
 	}, name) || isBootstrapSetting(name)
 }
 
-// isBootstrapSetting reports whether a setting tells a starting broker how to find its cluster.
+// isBootstrapSetting reports whether a setting controls how a starting broker joins or bootstraps
+// its cluster.
 func isBootstrapSetting(name string) bool {
 	return name == "karst.join" || strings.HasPrefix(name, "karst.bootstrap")
 }
@@ -145,10 +146,11 @@ func (u *setup) planBroker(h *host, file, text string) (*hostPlan, error) {
 	return b, b.addNamedFiles(values, filepath.Dir(file))
 }
 
-// defaults returns the settings that a host gets unless the shared ones have them.
+// defaults returns the settings that a host gets unless the shared settings override them.
 //
-// Every host expects all hosts, not only those of the first run. So a cluster is founded only if
-// all of them are empty, and a replaced machine waits for the others however long they are away.
+// On every host, karst.bootstrap.expect counts all current hosts, not only those of the first run.
+// A new cluster is therefore bootstrapped only if all of them are empty, and a replacement host
+// waits for the others however long they are down.
 func (u *setup) defaults(h *host, shared map[string]string) map[string]string {
 	var join []string
 	for _, m := range u.members() {
@@ -171,7 +173,8 @@ func (u *setup) defaults(h *host, shared map[string]string) map[string]string {
 	if shared["karst.store"] != "" {
 		d["karst.backup"] = "true"
 	}
-	// On Debian a machine's name means loopback, which a broker widens only if it joins others.
+	// On Debian, a machine's own name resolves to a loopback address. A broker listens on all
+	// interfaces instead only if it joins other brokers, so a single host needs explicit settings.
 	if len(join) == 1 && shared["listeners"] == "" && net.ParseIP(h.name()) == nil && !configload.IsLoopback(h.name()) {
 		d["advertised.listeners"], d["listeners"], d["karst.http.addr"] = d["listeners"], "SASL_SSL://:9092", "https://:9644"
 		d["karst.cluster.advertise"] = net.JoinHostPort(h.name(), strconv.Itoa(config.DefaultClusterPort))
@@ -179,8 +182,9 @@ func (u *setup) defaults(h *host, shared map[string]string) map[string]string {
 	return d
 }
 
-// secretPlaceholders returns NAME=VALUE for each secret that a config provider reads on the broker's machine,
-// so that the other settings can be checked here. The value passes as a password and as a URL.
+// secretPlaceholders returns a placeholder setting, as NAME=VALUE, for each secret that a config
+// provider resolves on the broker's host, so that the other settings can be validated here. The
+// placeholder is valid both as a password and as a URL.
 func secretPlaceholders(shared map[string]string) (sets []string) {
 	for name, value := range shared {
 		o, _ := config.Lookup(config.ScopeBroker, name)
@@ -191,8 +195,9 @@ func secretPlaceholders(shared map[string]string) (sets []string) {
 	return sets
 }
 
-// validate checks the shared text and further settings as the host's first start will. It sets
-// b.addr, at which the first admin can log in, and b.uncovered.
+// validate checks the shared settings in text and the overrides in sets, as the broker will at its
+// first startup. It sets b.addr, the address at which the first admin can authenticate, and
+// b.uncovered.
 func (u *setup) validate(b *hostPlan, file, text string, sets []string) error {
 	loaded, err := configload.Load(configload.Options{
 		File: file, Sets: sets, Strict: true, ValidateOnly: true, TargetHost: b.name(),
@@ -237,8 +242,9 @@ func (u *setup) validate(b *hostPlan, file, text string, sets []string) error {
 	return nil
 }
 
-// changedSettings names the settings for which a running broker needs a restart. It notes as losses
-// the changes after which the cluster would stay healthy, but without its backups or alerts.
+// changedSettings returns the names of the changed settings, which require a running broker to
+// restart. It records a change as a loss if the cluster would stay healthy but stop creating
+// backups or sending alerts.
 func (u *setup) changedSettings(h *host, values map[string]string) []string {
 	before := h.adopted
 	if before == nil {
@@ -257,8 +263,8 @@ func (u *setup) changedSettings(h *host, values map[string]string) []string {
 	})
 }
 
-// addNamedFiles reads from dir the operator's files that settings expect in installDir, such as the
-// authority of the object store.
+// addNamedFiles reads from dir the operator's own files that the settings refer to under
+// installDir, such as the CA certificate of the object store.
 func (b *hostPlan) addNamedFiles(values map[string]string, dir string) (err error) {
 	for setting, value := range values {
 		name := path.Base(value)

@@ -16,7 +16,7 @@ const (
 	someShared = "karst.store=s3://acme/karst\nkarst.notify.url=https://chat.invalid/hunter2\n"
 )
 
-// workDir is an operator's working directory.
+// workDir is an operator's working directory, in which a test runs kctl.
 type workDir struct{ *testing.T }
 
 func newWorkDir(t *testing.T) workDir {
@@ -65,7 +65,7 @@ func (d workDir) run(line string) string {
 	return stderr
 }
 
-// wantRejected also checks that no file has changed.
+// wantRejected checks that a command fails with the given reason, and that it changes no file.
 func (d workDir) wantRejected(line, reason string) {
 	d.Helper()
 	before := d.files()
@@ -74,7 +74,7 @@ func (d workDir) wantRejected(line, reason string) {
 	}
 }
 
-// wantContent checks a file for texts. It must lack those that begin with "!".
+// wantContent checks that a file contains each text. A text that begins with "!" must not occur.
 func (d workDir) wantContent(name string, texts ...string) {
 	d.Helper()
 	content := d.files()[name]

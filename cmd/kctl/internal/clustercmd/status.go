@@ -17,7 +17,7 @@ import (
 func clusterStatusCommand(s *ui.Session) *cli.Command {
 	cols := nodeColumns("id", "address", "rack", "state", "voter", "leaders", "replicas", "disk", "uptime_ms", "version",
 		"supported_level", "cluster_level", "bytes")
-	last := nodeColumns("impaired") // released columns keep their places
+	last := nodeColumns("impaired") // appended, so released columns keep their positions
 	return cmdline.ReadOnly.Command(&cli.Command{
 		Name: "status", Aliases: []string{"describe"},
 		Usage: "show the status of the controller, brokers and partitions",
@@ -59,7 +59,7 @@ func clusterStatusCommand(s *ui.Session) *cli.Command {
 			if err := printStatus(s, sn, p, slices.Concat(cols, last)); err != nil {
 				return err
 			}
-			balance, _ := ops.BalanceOf(ctx, l.Ops(), sn) // only advice; doctor says why it is missing
+			balance, _ := ops.BalanceOf(ctx, l.Ops(), sn) // optional; doctor reports the error
 			if note := health.BalanceNote(balance); note != "" {
 				fmt.Fprintln(s.Out, ui.Wrap("", note, ui.ReportWidth(s)))
 			}
@@ -113,7 +113,7 @@ func printStatus(s *ui.Session, sn health.Cluster, p *output.Printer, cols []out
 	}
 	x := sn.Partitions
 	counted := func(what string, n int) string {
-		if sn.Controller < 0 { // nobody records which replicas fail
+		if sn.Controller < 0 { // without a controller, the counts are stale
 			return what + " " + output.FormatStale(int64(n))
 		}
 		return fmt.Sprint(what, " ", n)

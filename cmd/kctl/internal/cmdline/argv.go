@@ -1,4 +1,12 @@
-// Package cmdline parses the command line, prints the help and defines the flags that many commands share.
+// Package cmdline parses kctl's command line, prints the help and defines the flags that many
+// commands share.
+//
+// Commands and flags are declared with package cli, but this package does the parsing. [Parse]
+// turns the arguments into an [Invocation], [Invocation.Validate] rejects input that would be
+// ignored or misread, and [Run] calls the command's action. Each command declares a [Kind], which
+// determines whether it has --dry-run and --yes; [RunChange] implements those flags. Errors for
+// unknown commands and flags suggest kctl's equivalent of the syntax of rpk, kcat and Kafka's
+// tools.
 package cmdline
 
 import (
@@ -16,7 +24,7 @@ import (
 // Invocation is a parsed command line. Flags may appear anywhere before "--". Package cli stops parsing at the first argument, so it
 // would silently ignore the flag in `kctl topic create t --partitions 3`.
 type Invocation struct {
-	Path  []*cli.Command // from the noun to the verb; empty for kctl alone
+	Path  []*cli.Command // the command and its subcommands; empty for kctl alone
 	Flags []FlagValue    // in the order given
 	Args  []string
 	help  bool // --help, -h or the word help
@@ -41,7 +49,7 @@ func (inv Invocation) Argv() []string {
 	return out
 }
 
-// Value is the last value given for a flag, or "".
+// Value returns the last value given for a flag, or "".
 func (inv Invocation) Value(name string) string {
 	for _, f := range slices.Backward(inv.Flags) {
 		if f.Name == name {
@@ -59,10 +67,11 @@ func (inv Invocation) Leaf() *cli.Command {
 	return inv.Path[len(inv.Path)-1]
 }
 
-// Parse parses argv, without the program's name, against the command tree. A flag may precede
-// its command, and some flags (--partitions) take a value in only some commands. If the line makes
-// no sense with those as switches, Parse reads them as each command in turn would, until a
-// reading fits. If none does, it returns the error of the one that came furthest.
+// Parse parses argv, without the program's name, against the command tree. A flag may precede its
+// command, and some flags (--partitions) take a value in only some commands. Parse first treats
+// those flags as boolean. If that fails, it tries each command's definition of them in turn, until
+// one succeeds. If none does, it returns the error of the attempt that matched the most command
+// words.
 func Parse(tree []*cli.Command, argv []string) (Invocation, error) {
 	n := NewParser(tree, argv)
 	best, err := tryParse(*n, nil)
@@ -106,10 +115,10 @@ func tryParse(n Parser, assumed []cli.Flag) (Invocation, error) {
 type Parser struct {
 	tree        []*cli.Command
 	Rest        []string
-	Candidates  []*cli.Command   // what the next word may name; nil once the verb is known
-	known       func() flagNames // of all commands; needed only for a flag before the verb
-	assumed     []cli.Flag       // what a flag before the verb means if commands differ in that
-	early       []bool           // for each flag before the verb: whether it took a value
+	Candidates  []*cli.Command   // the commands that the next word may name; nil once the leaf command is known
+	known       func() flagNames // flags of all commands; needed only for a flag before the leaf command
+	assumed     []cli.Flag       // definitions to assume for such flags if commands define them differently
+	early       []bool           // for each flag before the leaf command: whether it took a value
 	Inv         Invocation
 	afterDashes bool // after "--"
 }
@@ -186,7 +195,7 @@ func (n *Parser) readFlag(word string) error {
 		return exit.Usagef("flag -e requires a value%s", n.Inv.flagHint(name))
 	case len(n.Rest) == 0:
 		return exit.Usagef("flag %s requires a value", word)
-	default: // whatever the next word is: -s -10 means ten before the end
+	default: // the next word is the value even if it starts with a dash, as in -s -10
 		value, n.Rest = n.Rest[0], n.Rest[1:]
 	}
 	if n.Inv.hasProgram() {
@@ -201,7 +210,8 @@ func (n *Parser) readFlag(word string) error {
 	return nil
 }
 
-// LookupFlag looks a flag up in the current command, or in all commands if that is not known yet.
+// LookupFlag looks a flag up in the current command, or in all commands if the command is not known
+// yet.
 func (n *Parser) LookupFlag(name string) cli.Flag {
 	if name == "" {
 		return nil
@@ -257,8 +267,8 @@ func isNumber(word string) bool {
 	return strings.Trim(word[1:], "0123456789") == ""
 }
 
-// ChooseColours decides for stdout and for stderr whether it may carry colours: --color, then NO_COLOR
-// (https://no-color.org), then whether that stream is a terminal.
+// ChooseColours decides separately for stdout and stderr whether to use colours. It checks --color,
+// then NO_COLOR (https://no-color.org), then whether the stream is a terminal.
 func ChooseColours(s *ui.Session, inv Invocation) {
 	switch inv.Value("color") {
 	case "always":
@@ -271,7 +281,7 @@ func ChooseColours(s *ui.Session, inv Invocation) {
 	}
 }
 
-// WantsValue says whether a word is a flag whose value comes next.
+// WantsValue reports whether a word is a flag whose value is the next word.
 func (n *Parser) WantsValue(word string) bool {
 	if n.afterDashes || len(word) < 2 || word[0] != '-' || strings.Contains(word, "=") {
 		return false

@@ -7,8 +7,9 @@ import (
 	"github.com/karstlog/karst/internal/ops"
 )
 
-// RunChange carries a change out as the command's flags say, and returns its status. No action
-// reads --dry-run or asks by itself. For a change of files, only Where of the client on is set.
+// RunChange executes a change according to the command's flags, and returns its status. Command
+// actions never read --dry-run or prompt for confirmation themselves. For a change to local files,
+// on needs only the field that describes the target.
 func RunChange(s *ui.Session, c *cli.Context, on ops.Client, ch ops.Change) (string, error) {
 	byDefault := KindOf(c.Command) == DryRunByDefault && !c.Bool("yes")
 	r := ops.Runner{
@@ -49,7 +50,7 @@ func RunChange(s *ui.Session, c *cli.Context, on ops.Client, ch ops.Change) (str
 	return status, err
 }
 
-// IsUnattended reports whether RunChange would try a change without asking a person.
+// IsUnattended reports whether RunChange would attempt a change without prompting the user.
 func IsUnattended(s *ui.Session, c *cli.Context) bool {
 	return !c.Bool("dry-run") && (c.Bool("yes") || !s.InTTY)
 }

@@ -95,7 +95,7 @@ func unknownCommand(tree []*cli.Command, inv Invocation, word string, rest []str
 	if meant == nil {
 		meant = subcommandsNamed(tree, word)
 	}
-	if len(meant) > 2 && inv.Leaf() != nil { // a common verb, which this noun does not have
+	if len(meant) > 2 && inv.Leaf() != nil { // a common subcommand that this command group does not have
 		meant = nil
 	}
 	hint, advice := exit.DidYouMean(word, names), ""

@@ -12,16 +12,17 @@ import (
 	"github.com/karstlog/karst/internal/util/spelling"
 )
 
-// UnneededPrefix begins the hint for a flag that asks for what the command does by default.
+// UnneededPrefix begins the hint for a flag that requests what the command does by default.
 const UnneededPrefix = "omit it, because "
 
 const shownByDefault = UnneededPrefix + "the output includes this by default"
 
-// FlagHints lists the flags of rpk, kcat and Kafka's tools, and what to write instead. The first
+// FlagHints lists flags of rpk, kcat and Kafka's tools, and what to use instead in kctl. The first
 // row that applies is used.
 //
-// A row applies to the command Command. Without Command, it applies to every command that has the flag Suggestion.
-// Own is a flag, another command, or UnneededPrefix followed by the reason.
+// Foreign is a space-separated list of the other tools' flag names. Suggestion is a flag, another
+// command, or UnneededPrefix followed by the reason. A row applies to the command in Command or, if
+// that is empty, to every command that has the suggested flag.
 var FlagHints = []struct{ Command, Foreign, Suggestion string }{
 	{"topic list", "i", "--internal"},
 	{"topic list", "d detailed", "partition list"},
@@ -112,8 +113,8 @@ var FlagHints = []struct{ Command, Foreign, Suggestion string }{
 	{"", "producer.config consumer.config F", "--command-config"},
 }
 
-// ValueHints lists the values that rpk and kcat accept for a flag whose name kctl also has, and
-// what to write instead. In and Suggestion are as in FlagHints. The errors never repeat the value, which
+// ValueHints lists values that rpk and kcat accept for a flag whose name kctl also has, and what to
+// use instead. Command and Suggestion are as in FlagHints. The errors never repeat the value, which
 // may be a password.
 var ValueHints = []struct {
 	Command, Flag       string
@@ -151,8 +152,8 @@ const (
 	rpkOption   = "-X sets Kafka client properties, not rpk options"
 )
 
-// hintApplies reports whether a guess is for this command. If the command is not known yet, every
-// guess that is not limited to one command applies.
+// hintApplies reports whether a hint applies to this command. If the command is not known yet,
+// every hint that is not limited to one command applies.
 func (inv Invocation) hintApplies(in, own string) bool {
 	if in != "" {
 		return in == strings.Join(inv.Names(), " ")
@@ -183,7 +184,7 @@ func hintFor(own string) string {
 	return "; did you mean " + alternatives(own) + "?"
 }
 
-// checkForeignValues rejects the values of ValueHints.
+// checkForeignValues rejects the values that are listed in ValueHints.
 func (inv Invocation) checkForeignValues() error {
 	for _, f := range inv.Flags {
 		for _, g := range ValueHints {
@@ -223,7 +224,7 @@ func unknownFlag(inv Invocation, word string) error {
 	return exit.Usagef("unknown flag %s for %s%s", word, leaf.Name, hint)
 }
 
-// similarFlags lists the flags of which a name may be the beginning, or a slip of the fingers.
+// similarFlags lists the flags of which name may be a prefix or a misspelling.
 func similarFlags(leaf *cli.Command, name string) (similar []string) {
 	maxTypos := min(2, len(name)/3)
 	sortedChars := func(s string) string { return string(slices.Sorted(slices.Values([]byte(s)))) }

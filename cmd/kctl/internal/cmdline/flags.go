@@ -44,7 +44,7 @@ func CheckArgCount(c *cli.Context, least, most int, what string) error {
 	return nil
 }
 
-// JoinFlags joins groups of flags.
+// JoinFlags concatenates groups of flags.
 func JoinFlags(own []cli.Flag, groups ...[]cli.Flag) []cli.Flag {
 	return slices.Concat(append([][]cli.Flag{own}, groups...)...)
 }

@@ -18,8 +18,9 @@ const (
 	DetailsHeading  = "Details:"
 )
 
-// Describe is a command's Description: text, then examples, one command line each. Tests parse the examples.
-// The help prints the first paragraph of text before the flags, and the other paragraphs after the examples.
+// Describe builds a command's Description from a text and examples, each of which is one command
+// line. Tests parse the examples. The help prints the first paragraph of text before the flags, and
+// the other paragraphs after the examples.
 func Describe(text string, examples ...string) string {
 	var b strings.Builder
 	if text != "" {
@@ -32,7 +33,8 @@ func Describe(text string, examples ...string) string {
 	return b.String()
 }
 
-// Help prints help on request or when the verb is missing. done means that no command remains to run.
+// Help prints the help if it was requested or the subcommand is missing. done means that no command
+// remains to run.
 func Help(s *ui.Session, tree []*cli.Command, inv Invocation) (done bool, err error) {
 	leaf := inv.Leaf()
 	switch {
@@ -224,7 +226,7 @@ func FlagSyntax(f cli.DocGenerationFlag) string {
 
 func FlagUsage(f cli.DocGenerationFlag) string {
 	u := f.GetUsage()
-	if rest, ok := strings.CutPrefix(u, "`"); ok { // "`FORMAT`: a, b": the word stands in the spelling already
+	if rest, ok := strings.CutPrefix(u, "`"); ok { // in "`FORMAT`: a, b", FlagSyntax already shows the placeholder
 		if _, after, ok := strings.Cut(rest, "`: "); ok {
 			u = after
 		}

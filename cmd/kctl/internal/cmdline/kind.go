@@ -9,20 +9,21 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-// Kind says what a command does to the cluster or to files.
+// Kind classifies a command by its effect on the cluster or on files.
 //
-// Every command declares its kind, and gets from it the flags that must be the same everywhere:
-// --dry-run and --yes if it changes something, and the other one of --wait and --no-wait if it
-// lists one of them. RunChange obeys those flags. There are three kinds of change, not one,
-// because scripts rely on what each command does without --yes.
+// Every command declares its kind, which adds the flags that must be the same everywhere: --dry-run
+// and --yes if the command changes something, and the opposite of --wait or --no-wait if it lists
+// one of them. RunChange implements those flags. There are three kinds of change, not one, because
+// scripts rely on what each command does without --yes.
 type Kind string
 
 const (
 	// ReadOnly is the kind of a command that changes nothing.
 	ReadOnly Kind = "reports"
-	// Mutating is the kind of a command that makes its change without a question.
+	// Mutating is the kind of a command that makes its change without asking for confirmation.
 	Mutating Kind = "changes"
-	// Destructive is the kind of a command that asks before it destroys something, unless --yes is given.
+	// Destructive is the kind of a command that asks for confirmation before it destroys something,
+	// unless --yes is given.
 	Destructive Kind = "asks"
 	// DryRunByDefault is the kind of a command that is a dry run unless --yes is given.
 	DryRunByDefault Kind = "plans"
@@ -30,8 +31,8 @@ const (
 	Special Kind = "special"
 )
 
-// KindOf returns the kind that a command has declared, or "". Package cli has no field for a
-// program's own data, so the kind is kept in one that only cli's own help would read.
+// KindOf returns the kind that a command has declared, or "". Package cli has no field for
+// application data, so the kind is stored in UsageText, which only cli's own help would read.
 func KindOf(c *cli.Command) Kind { return Kind(c.UsageText) }
 
 // IsChange reports whether k is one of the three kinds of change.
@@ -60,13 +61,14 @@ func (k Kind) changeFlags() []cli.Flag {
 	return []cli.Flag{dryRun, yes}
 }
 
-// NoWaitFlag is for a command that waits until every live broker shows its change.
+// NoWaitFlag returns --no-wait, for a command that waits until its change is visible on every live
+// broker.
 func NoWaitFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "no-wait", Usage: "do not wait until the change is visible on every live broker"}
 }
 
-// oppositeWaitFlag returns the flag for what a command does by default. The command itself lists
-// the other one, with a text that says what it waits for.
+// oppositeWaitFlag returns whichever of --wait and --no-wait is the command's default. The command
+// itself lists the other flag, with a text that describes what it waits for.
 func oppositeWaitFlag(c *cli.Command) []cli.Flag {
 	switch {
 	case FindFlag(c.Flags, "no-wait") != nil:
@@ -78,8 +80,9 @@ func oppositeWaitFlag(c *cli.Command) []cli.Flag {
 	return nil
 }
 
-// reconcileFlags refuses shared flags that contradict each other. If only one of --wait and --no-wait
-// is given it sets the other, so an action reads just the one that its command lists.
+// reconcileFlags rejects shared flags that contradict each other. If only one of --wait and
+// --no-wait is given it sets the other, so an action needs to read only the one that its command
+// lists.
 func reconcileFlags(c *cli.Context) error {
 	if KindOf(c.Command) == DryRunByDefault && c.Bool("yes") && c.Bool("dry-run") {
 		return exit.Usagef("--yes and --dry-run cannot be used together")

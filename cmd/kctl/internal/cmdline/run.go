@@ -12,10 +12,11 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-// Context gives the flags their values, and returns what the command's action gets.
+// Context applies the flag values, and returns the cli.Context for the command's action.
 //
-// kctl does not use cli.App: Normalise has already found the command, and kctl has its own help and
-// usage errors. Completion and Kafka's tools also need a context without running a command.
+// kctl does not use cli.App: Parse has already found the command, and kctl has its own help and
+// usage errors. Completion and the Kafka-compatible tools also need a context without running a
+// command.
 func (inv Invocation) Context(ctx context.Context) (*cli.Context, error) {
 	leaf := inv.Leaf()
 	set := flag.NewFlagSet(leaf.Name, flag.ContinueOnError)
@@ -57,7 +58,7 @@ func (inv Invocation) fixFlagValues(set *flag.FlagSet, names []string) error {
 	switch value := set.Lookup(given).Value.(type) {
 	case *cli.StringSlice:
 		*value = *cli.NewStringSlice(values...)
-	case *cli.IntSlice: // as with all lists, its names share the value
+	case *cli.IntSlice: // the aliases of a list flag already share its value
 	default:
 		for _, name := range names {
 			if err := set.Set(name, value.String()); err != nil {

@@ -48,7 +48,7 @@ func ExpandShortForms(argv []string) []string {
 	return argv
 }
 
-// Validate refuses arguments for a command that takes none, a second --file, empty values, and
+// Validate rejects arguments for a command that takes none, a second --file, empty values, and
 // values that only another tool accepts.
 func (inv Invocation) Validate() error {
 	leaf := inv.Leaf()
@@ -67,7 +67,8 @@ func (inv Invocation) Validate() error {
 	return inv.checkEmptyValues()
 }
 
-// overriddenFlags returns the values that do not count, because their flag takes one and gets another later.
+// overriddenFlags returns the values that are ignored, because their flag takes a single value and
+// is given again later.
 func (inv Invocation) overriddenFlags() (dropped []FlagValue) {
 	for _, f := range inv.Flags {
 		list, ok := FindFlag(inv.Leaf().Flags, f.Name).(cli.DocGenerationSliceFlag)
@@ -79,13 +80,14 @@ func (inv Invocation) overriddenFlags() (dropped []FlagValue) {
 	return dropped
 }
 
-// mayHoldSecret matches NAME=VALUE of a flag for a secret's file, where users also put the secret
-// itself, and of any URL or USER:PASSWORD@.
+// mayHoldSecret matches the NAME=VALUE form of a flag that may contain a secret: a flag for a
+// secret's file, where users sometimes put the secret itself, and any value with a URL or
+// USER:PASSWORD@.
 var mayHoldSecret = lazyregexp.New(`^[^=]*(password|secret|token|-key)|://|:.*@`)
 
-// Warnings returns a warning for each flag that probably does not do what was meant: a later value
-// replaces it, or it looks like a flag of the program that the command runs. They are no errors,
-// because scripts override their own defaults by repeating a flag.
+// Warnings returns a warning for each flag that probably does not do what was intended: a later
+// value overrides it, or it looks like a flag for the program that the command runs. These are not
+// errors, because scripts override their own defaults by repeating a flag.
 func (inv Invocation) Warnings() (warnings []string) {
 	for _, f := range inv.overriddenFlags() {
 		if mayHoldSecret().MatchString(f.Name + "=" + f.Value) {
@@ -110,13 +112,14 @@ func (inv Invocation) hasProgram() bool {
 	return at >= 0 && at < len(inv.Args)
 }
 
-// An unset variable in a script leaves a flag or an argument empty. Most commands would read that
-// as "not given", which is all topics, no throttle, or another cluster. So an empty value is
-// refused before any command runs. The exceptions are listed, and not the flags that select or
-// protect, so that a new flag is safe.
+// An unset variable in a script leaves a flag or an argument empty. Most commands would treat that
+// as "not given", which can mean all topics, no throttle, or another cluster. An empty value is
+// therefore rejected before any command runs. The list below has the exceptions, and not the flags
+// to check, so that a new flag is safe by default.
 
-// mayBeEmpty lists the flags whose empty value is data, or stands for a default that neither
-// selects nor protects. An entry holds for all commands, or begins with the name of one.
+// mayBeEmpty lists the flags whose empty value is valid data, or means a default that neither
+// widens a selection nor disables a protection. An entry applies to all commands, unless it begins
+// with a command's name.
 var mayBeEmpty = []string{
 	"key", "client-id", "alias", "compatibility-group",
 
@@ -126,7 +129,7 @@ var mayBeEmpty = []string{
 	"duration", "warm-up", "size", "batch-size", "broker-cpu", "register type", "check type",
 }
 
-// EmptyFlagError is the error for a flag that must have a value.
+// EmptyFlagError returns the error for a flag whose value must not be empty.
 func EmptyFlagError(name string) error {
 	return exit.Usagef("--%s is empty; specify a value or omit the flag", name)
 }

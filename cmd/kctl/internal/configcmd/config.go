@@ -1,4 +1,6 @@
-// Package configcmd implements `kctl config`.
+// Package configcmd implements `kctl config`. The get, set, unset and list commands work on the
+// settings of a running cluster. The explain and validate commands use the built-in setting
+// definitions, and need no cluster.
 package configcmd
 
 import (
@@ -65,7 +67,7 @@ func configGet(s *ui.Session, c *cli.Context) ([]ops.ConfigRow, error) {
 	}
 	defer closeClient()
 	if len(keys) == 0 {
-		keys = nil // an empty list asks for nothing
+		keys = nil // an empty list would select no settings
 	}
 	rows, err := l.ConfigRows(ctx, r, keys)
 	if err != nil {
@@ -82,8 +84,8 @@ func configGet(s *ui.Session, c *cli.Context) ([]ops.ConfigRow, error) {
 	return rows, nil
 }
 
-// noSuchSetting explains why a resource has no row for a key. The default of all brokers has rows
-// only for what is set there.
+// noSuchSetting returns the error for a key that is not among a resource's settings. The
+// cluster-wide broker default lists only the settings that are explicitly set on it.
 func noSuchSetting(r ops.Resource, key string) error {
 	known := optionNames(r.Scope())
 	hint := exit.DidYouMean(key, known)

@@ -1,4 +1,5 @@
-// Package configview changes and shows settings, for `kctl config` and `kctl topic`.
+// Package configview has the output columns for settings, and the code that alters them, which
+// `kctl config` and `kctl topic` share.
 package configview
 
 import (

@@ -14,11 +14,11 @@ import (
 	"testing"
 )
 
-// A fix that nobody has tried does not work. So each finding either has a test that follows its fix
-// on broker processes (package test/e2e/doctorfixes), or stands in one of the two lists below.
+// An untested fix cannot be trusted. So each finding either has a test that applies its fix to
+// broker processes (package test/e2e/doctorfixes), or is in one of the two lists below.
 
-// noCommand has the findings whose fix has no kctl command that changes something, with what the
-// user does instead.
+// noCommand lists the findings whose fix contains no kctl command that changes anything, with what
+// the user does instead.
 var noCommand = map[string]string{
 	"no-controller":         "start the voters; TestOperationsPage runs the page on a lost quorum",
 	"voters-missing":        "wait",
@@ -70,7 +70,7 @@ var noCommand = map[string]string{
 	"check-yourself":        "go through the checklist; the finding stays",
 }
 
-// notTried has the findings whose rule has a command that no test runs for them, with the reason.
+// notTried lists the findings whose fix contains a command that no test runs, with the reason.
 var notTried = map[string]string{
 	"backup-differs":      "only brokers of earlier releases cause it; settings-differ has the same command",
 	"requests-failing":    "the user removes the cause; the command in its rule is that of clients-refused",
@@ -166,7 +166,7 @@ func stringOf(n ast.Node) string {
 	return text
 }
 
-// rules is the source of the checks.
+// rules is an index of the source code of the checks.
 type rules struct {
 	rows     map[string][]ast.Node // literals and calls, by the string or the name that they begin with
 	declared map[string][]ast.Node // functions, methods, constants and variables, by name
@@ -208,7 +208,7 @@ func (r rules) add(file *ast.File) {
 		case *ast.CallExpr:
 			parts = n.Args
 		}
-		if len(parts) >= 3 { // the id, what it looks for, and the rule
+		if len(parts) >= 3 { // the id, the description and the rule
 			id := stringOf(parts[0])
 			if name, ok := parts[0].(*ast.Ident); ok {
 				id = name.Name
@@ -223,8 +223,9 @@ var (
 	onlyReads = regexp.MustCompile(`^kctl (doctor|metrics rules|\S+ (list|status|describe|check|health|raft)$)`)
 )
 
-// changingCommands lists the commands in the texts of a check's row and of all that it refers to.
-// It goes by names alone, so it may find too much.
+// changingCommands lists the kctl commands, other than read-only ones, in the strings of a check's
+// definition and of everything that it refers to. It resolves references by name only, so it may
+// find too many.
 func (r rules) changingCommands(id string) (commands []string, found bool) {
 	// In a rule, Command is that of humanize, and not the command of this package.
 	todo, seen := slices.Clone(r.rows[id]), map[string]bool{"Command": true}

@@ -20,8 +20,8 @@ import (
 	"github.com/karstlog/karst/internal/ops/health"
 )
 
-// writeBundle writes the archive for a bug report. It does so even if no broker answers, because
-// that is when people report bugs.
+// writeBundle writes the diagnostic archive for a bug report. It does so even if no broker
+// responds, because that is when people report bugs.
 func writeBundle(s *ui.Session, c *cli.Context) error {
 	chosen, err := chooseChecks(c)
 	if err != nil {

@@ -6,7 +6,8 @@ import (
 	"github.com/karstlog/karst/internal/ops/health"
 )
 
-// unsynchronisedClockFinding returns a finding if the kernel's clock is not synchronised.
+// unsynchronisedClockFinding returns a finding if the kernel reports that the system clock is not
+// synchronised.
 func unsynchronisedClockFinding() (health.Finding, bool) {
 	var t unix.Timex
 	state, err := unix.Adjtimex(&t)

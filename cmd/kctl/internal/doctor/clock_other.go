@@ -6,5 +6,6 @@ import (
 	"github.com/karstlog/karst/internal/ops/health"
 )
 
-// unsynchronisedClockFinding finds nothing: only Linux is asked for the state of its clock.
+// unsynchronisedClockFinding never returns a finding, because the clock's state is checked only on
+// Linux.
 func unsynchronisedClockFinding() (health.Finding, bool) { return health.Finding{}, false }

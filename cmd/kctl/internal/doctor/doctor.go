@@ -1,4 +1,7 @@
-// Package doctor implements `kctl doctor`.
+// Package doctor implements `kctl doctor`, which diagnoses a cluster and prints findings with their
+// fixes. It runs the cluster checks of package health, and adds local checks that depend on the
+// machine where kctl runs: whether the brokers are reachable, clock skew, and the host's limits and
+// disks. It also writes the diagnostic archive for --bundle.
 package doctor
 
 import (
@@ -66,8 +69,8 @@ func findingColumns() []output.Column[health.Finding] {
 	}
 }
 
-// localCheck is a check that depends on the machine where kctl runs. The rules about the cluster are
-// those of package health. Host checks must run on the broker's machine.
+// localCheck is a check that depends on the machine where kctl runs. The checks of the cluster
+// itself are in package health. A check with host set must run on the broker's machine.
 type localCheck struct {
 	id, doc string
 	host    bool
@@ -87,17 +90,17 @@ func localChecks() []localCheck {
 	}
 }
 
-// defaultChecks are those that doctor runs without a flag, or with --data.
+// defaultChecks returns the checks that doctor runs without flags, or with --data.
 func defaultChecks() checks { return checks{health.Checks(), localChecks()} }
 
-// productionChecks are those that only --production or --only selects.
+// productionChecks returns the checks that run only if --production or --only selects them.
 func productionChecks() checks {
 	return checks{health.ProductionChecks(), []localCheck{
 		{"check-yourself", "production checklist items that you must verify manually", false, uncheckableItems},
 	}}
 }
 
-// Scope says where a check looks, and thereby which flags select it.
+// Scope is what a check examines, which determines the flags that select it.
 type Scope int
 
 // The scopes, in the order of the manual.
@@ -108,7 +111,7 @@ const (
 	ScopeProduction       // selected by --production
 )
 
-// CheckInfo describes the findings of one check.
+// CheckInfo describes one check, for the manual's list of findings.
 type CheckInfo struct {
 	ID, Doc string
 	Scope   Scope
@@ -148,16 +151,16 @@ func FindingIDs() (ids []string) {
 type localEnv struct {
 	ctx        context.Context
 	l          *admin.Client
-	dir        string // a data directory on this machine; "": none was named
+	dir        string // a local data directory; empty without --data
 	brokers    []health.Listener
-	nodes      map[int32]kctlmsg.Node // of the brokers that have answered
+	nodes      map[int32]kctlmsg.Node // of the brokers that responded
 	controller kmsg.Requestor
-	outage     bool // no controller answers, and a finding says so
+	outage     bool // no controller responds, and a finding reports that
 	lookup     func(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
 
-// notChecked is the result of a local check that could not run. Other systems than Linux lack the
-// files of /proc.
+// notChecked returns the finding for a local check that could not run. A missing file is expected,
+// because only Linux has /proc.
 func notChecked(what string, err error) []health.Finding {
 	gap := ops.GapOf(what, err)
 	gap.Excused = gap.Excused || errors.Is(err, fs.ErrNotExist)
@@ -256,7 +259,7 @@ func (k checks) and(more checks) checks {
 	return checks{slices.Concat(k.cluster, more.cluster), slices.Concat(k.local, more.local)}
 }
 
-// hostOnly returns those of the checks that need no cluster.
+// hostOnly returns the host checks, which need no cluster.
 func (k checks) hostOnly() checks {
 	return checks{local: slices.DeleteFunc(slices.Clone(k.local), func(c localCheck) bool { return !c.host })}
 }
@@ -309,7 +312,7 @@ func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.S
 	}
 	if _, responded := snapshot.Nodes[snapshot.Controller]; len(snapshot.Nodes) > 0 && !responded {
 		here.outage = len(found) > 0 && found[0].Severity != health.Info
-	} else if responded && slices.ContainsFunc(found, health.Finding.IsNested) { // the seed may be cut off
+	} else if responded && slices.ContainsFunc(found, health.Finding.IsNested) { // the seed broker may be partitioned away
 		here.controller = l.Kafka.Broker(int(snapshot.Controller))
 	}
 	if len(snapshot.Nodes) > 0 && snapshot.Controller < 0 { // the metadata then lists dead brokers too
@@ -331,7 +334,7 @@ func (k checks) addLocal(here *localEnv, ofCluster []health.Finding) []health.Fi
 	found := ofCluster
 	for _, check := range k.local {
 		for _, f := range check.run(here) {
-			f.ID = cmp.Or(f.ID, check.id) // a gap has its own
+			f.ID = cmp.Or(f.ID, check.id) // a not-checked finding has its own id
 			same := func(o health.Finding) bool { return o.ID == f.ID && o.Subject == f.Subject }
 			if !slices.ContainsFunc(ofCluster, same) { // both kinds of check compare clocks
 				found = append(found, f)
@@ -341,8 +344,9 @@ func (k checks) addLocal(here *localEnv, ofCluster []health.Finding) []health.Fi
 	return found
 }
 
-// runWithoutCluster checks only this machine, after an error has kept doctor from the cluster. The
-// broker's system user has no login. If no check of the host is chosen, it returns the error.
+// runWithoutCluster runs only the host checks, after the cluster could not be queried. That is
+// common, because the broker's system user has no Kafka credentials. If no host check is selected,
+// it returns the error.
 func (k checks) runWithoutCluster(s *ui.Session, c *cli.Context, cause error) ([]health.Finding, error) {
 	host := k.hostOnly()
 	if status, _ := exit.Classify(cause); host.count() == 0 || status != exit.Timeout && status != exit.Denied {
@@ -359,7 +363,7 @@ func (k checks) runWithoutCluster(s *ui.Session, c *cli.Context, cause error) ([
 	return found, host.reportSummary(c.Context, s, c, found)
 }
 
-// runGrouped is runDoctor for people.
+// runGrouped is like runDoctor, but combines identical findings for the table format.
 func runGrouped(s *ui.Session, c *cli.Context) (folded []health.Finding, _ error) {
 	found, err := runDoctor(s, c)
 	for _, f := range health.MergeFindings(found) {
@@ -389,7 +393,7 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 	return found, chosen.reportSummary(ctx, s, c, found)
 }
 
-// reportSummary says the verdict, or returns it if it is a failure.
+// reportSummary prints the overall result, or returns it as an error if the command must fail.
 func (k checks) reportSummary(ctx context.Context, s *ui.Session, c *cli.Context, found []health.Finding) error {
 	bad := 0
 	for _, f := range found {
@@ -420,9 +424,10 @@ func (k checks) reportSummary(ctx context.Context, s *ui.Session, c *cli.Context
 	return nil
 }
 
-// failsCommand reports whether a finding makes doctor exit with 10. A user who may see nothing must not
-// pass the checklist for production, so there every check that could not run counts. A broker
-// that merely lacks its own root certificate has no weakness.
+// failsCommand reports whether a finding makes doctor exit with 10. With --production, every check
+// that could not run counts, so that a user without permissions cannot pass the production
+// checklist. The finding certificate-issuer-unknown does not count as a security problem, because
+// it means only that a broker does not have its own root certificate.
 func failsCommand(c *cli.Context, f health.Finding) bool {
 	production := c.Bool("production")
 	return f.Cause == "" && f.Severity != health.Info ||
@@ -438,14 +443,14 @@ func isUnchecked(f health.Finding) bool {
 func gatherSnapshot(ctx context.Context, l *admin.Client, checks []health.Check) (*health.Snapshot, error) {
 	cluster, snapshotErr := admin.TakeSnapshot(ctx, l)
 	if exit.IsDenied(snapshotErr) {
-		return nil, snapshotErr // otherwise most checks would pass without having looked
+		return nil, snapshotErr // otherwise most checks would pass without data
 	}
 	listeners := health.Check{Needs: health.PartTopics}
 	s, err := l.Ops().Gather(ctx, cluster, append([]health.Check{listeners}, checks...))
 	if err != nil {
 		return nil, err
 	}
-	if snapshotErr != nil && !operr.IsUnsupported(snapshotErr) { // Apache Kafka has nothing of the kind to check
+	if snapshotErr != nil && !operr.IsUnsupported(snapshotErr) { // these checks do not apply to Apache Kafka
 		s.Gaps = append(s.Gaps, ops.GapOf("the brokers, their logs and the quorum", snapshotErr))
 	}
 	s.Gaps = append(s.Gaps, s.SelectionGaps(checks)...)

@@ -41,7 +41,7 @@ func TestDoctorWarnsAboutNetworkFileSystems(t *testing.T) {
 	}
 }
 
-// What is wrong with addresses, and that what is right has no finding.
+// Unreachable and loopback addresses produce findings, and correct addresses produce none.
 func TestDoctorChecksAdvertisedAddresses(t *testing.T) {
 	open, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -52,7 +52,7 @@ func TestDoctorChecksAdvertisedAddresses(t *testing.T) {
 	here, elsewhere := health.Listener{Broker: 1, Host: "127.0.0.1", Port: port}, health.Listener{
 		Broker: 2, Host: "192.0.2.1", Port: 1,
 	}
-	unreachable := health.Listener{Broker: 3, Host: "127.0.0.1", Port: 1} // nobody has that port
+	unreachable := health.Listener{Broker: 3, Host: "127.0.0.1", Port: 1} // nothing listens on that port
 	for _, c := range []struct {
 		name    string
 		run     func(*localEnv) []health.Finding
@@ -69,7 +69,7 @@ func TestDoctorChecksAdvertisedAddresses(t *testing.T) {
 	}
 }
 
-// debianLookup resolves names as the machine k1 does with Debian's /etc/hosts.
+// debianLookup resolves names as the host k1 does with Debian's default /etc/hosts.
 func debianLookup(_ context.Context, _, host string) ([]netip.Addr, error) {
 	if host == "k1" {
 		return []netip.Addr{netip.MustParseAddr("127.0.1.1")}, nil
@@ -92,7 +92,6 @@ func TestLoopbackHostNameIsCriticalOnlyIfBrokerBindsLoopback(t *testing.T) {
 	}
 }
 
-// What is wrong with a host.
 func TestDoctorChecksHostLimitsSwapAndFsync(t *testing.T) {
 	const none = "Filename Type Size Used Priority\n"
 	fast, slow := slices.Repeat([]time.Duration{time.Millisecond}, 50), append(slices.Repeat([]time.Duration{time.Millisecond}, 49),

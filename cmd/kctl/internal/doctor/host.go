@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// minOpenFiles and minMapCount are the numbers of file descriptors and memory maps that a broker
-// with thousands of partitions needs.
+// minOpenFiles and minMapCount are the numbers of file descriptors and memory mappings that a
+// broker with thousands of partitions needs.
 const (
 	minOpenFiles = 100_000
 	minMapCount  = 32_768 // logs hold at most 10,000 mappings; Linux allows 65,530 by default

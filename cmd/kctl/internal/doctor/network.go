@@ -35,14 +35,14 @@ func checkReachable(x *localEnv) (out []health.Finding) {
 	return out
 }
 
-// checkLoopback finds brokers that only this machine can reach. It goes by the address that a
-// broker has bound. A name that resolves to loopback here proves nothing: Debian writes
-// "127.0.1.1 NAME" into /etc/hosts, and other machines resolve the name otherwise.
+// checkLoopback finds brokers that are reachable only from this machine, based on the address that
+// each broker has bound. It is not enough that a name resolves to a loopback address here: Debian
+// writes "127.0.1.1 NAME" into /etc/hosts, and other machines resolve the same name differently.
 func checkLoopback(x *localEnv) (out []health.Finding) {
-	reachable := false // some broker is, from other machines
-	var certain []int  // indexes of out
+	reachable := false // some broker is reachable from other machines
+	var certain []int  // indexes into out of the confirmed findings
 	for _, b := range x.brokers {
-		bound, err := netip.ParseAddrPort(x.nodes[b.Broker].Bound) // Apache Kafka does not tell
+		bound, err := netip.ParseAddrPort(x.nodes[b.Broker].Bound) // Apache Kafka does not report this
 		open := err == nil && !bound.Addr().IsLoopback()
 		if !isLoopbackName(b.Host) && (open || !x.resolvesToLoopback(b.Host)) {
 			reachable = true
@@ -121,7 +121,7 @@ func checkClockSkew(x *localEnv) (out []health.Finding) {
 					continue
 				}
 				at := time.UnixMilli(v.LastCaughtUpTimestamp)
-				skew := max(before.Sub(at), at.Sub(after)) // how far it lies outside of the request's time
+				skew := max(before.Sub(at), at.Sub(after)) // distance from the request's time span
 				if skew > maxSkew {
 					out = append(out, health.Finding{
 						Severity: health.Warning, Subject: health.BrokerSubject(v.ReplicaID),

@@ -2,8 +2,8 @@ package doctor
 
 import "github.com/karstlog/karst/internal/ops/health"
 
-// uncheckableItems names what doctor cannot see of the checklist for production. Unlike
-// health.NotCheckedID, these are there at every run, so they fail nothing.
+// uncheckableItems lists the production checklist items that doctor cannot verify. Unlike
+// health.NotCheckedID findings, they appear in every run, so they do not affect the exit status.
 func uncheckableItems(x *localEnv) (out []health.Finding) {
 	add := func(item, unseen, fix string) {
 		out = append(out, health.Finding{

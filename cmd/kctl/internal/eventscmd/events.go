@@ -1,4 +1,5 @@
-// Package eventscmd is `kctl events`, which prints the cluster's history.
+// Package eventscmd implements `kctl events`, which prints the cluster's event history: findings,
+// administrative changes, and broker startups and shutdowns.
 package eventscmd
 
 import (
@@ -43,10 +44,10 @@ func Command(s *ui.Session) *cli.Command {
 	})
 }
 
-// row is an event, or a gap.
+// row is an event, or a gap in the history.
 type row struct {
 	kctlmsg.Event
-	effect bool // of the row above
+	effect bool // caused by the event above it
 }
 
 func list(s *ui.Session, c *cli.Context) ([]row, error) {
@@ -155,7 +156,8 @@ func timestamp(t time.Time) string {
 	return humanize.Timestamp(t.UnixMilli())
 }
 
-// detailColumn is a key that tables leave out. It is null where it does not apply.
+// detailColumn returns a column that tables omit. Its value is null for an event to which it does
+// not apply.
 func detailColumn(key, doc string, text func(row) string) output.Column[row] {
 	return output.Column[row]{Key: key, Head: "-", Doc: doc, Value: func(r row) any {
 		if text(r) == "" {

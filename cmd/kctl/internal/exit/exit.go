@@ -1,4 +1,6 @@
-// Package exit maps errors to exit statuses and to advice for the user.
+// Package exit defines kctl's exit statuses, and maps errors to a status and to advice for the
+// user. A command can return an [Error] that has both. For other errors, [Classify] derives them
+// from the operation's error kind, the Kafka error code or the network failure.
 package exit
 
 import (
@@ -30,7 +32,7 @@ const (
 	Interrupted  = 130
 )
 
-// Error is an error with its exit status and one line of what to do about it.
+// Error is an error with an exit status and one line of advice for the user.
 type Error struct {
 	Status int
 	Text   string
@@ -48,11 +50,10 @@ func (f *Error) Error() string {
 
 func (f *Error) Unwrap() error { return f.Err }
 
-// Is makes an error with the exit status for a refused login match operr.ErrDenied, which package
-// ops tests for.
+// Is makes an error with the status Denied match operr.ErrDenied, which package ops tests for.
 func (f *Error) Is(target error) bool { return f.Status == Denied && target == operr.ErrDenied }
 
-// Usagef is an error in the command line.
+// Usagef returns an error with the status Usage, for an invalid command line.
 func Usagef(format string, args ...any) error {
 	return &Error{Status: Usage, Text: fmt.Sprintf(format, args...)}
 }
@@ -223,8 +224,7 @@ var Codes = map[int16]Code{
 	117: {Usage, ""},
 }
 
-// Outcome returns the status to print for a change, given the error with which the broker has
-// answered.
+// Outcome returns the status to print for a change, given the error in the broker's response.
 func Outcome(err error, success string) string {
 	if err != nil {
 		return "failed"
@@ -232,7 +232,8 @@ func Outcome(err error, success string) string {
 	return success
 }
 
-// ChangesPending is the status of a dry run that found something to do, with --detailed-exitcode.
+// ChangesPending is the exit status of a dry run with --detailed-exitcode that found changes to
+// make.
 const ChangesPending = 11
 
 // LookupErrors finds Kafka's errors by name or number. If no words are given, it returns all errors.
@@ -282,13 +283,13 @@ func Statuses() []struct {
 	}
 }
 
-// IsDenied reports whether err is a refused login or a missing permission.
+// IsDenied reports whether err is an authentication or authorization failure.
 func IsDenied(err error) bool {
 	status, _ := Classify(err)
 	return status == Denied
 }
 
-// IsNotFound reports whether err says that a name does not exist.
+// IsNotFound reports whether err indicates that a resource does not exist.
 func IsNotFound(err error) bool {
 	status, _ := Classify(err)
 	return status == NotFound

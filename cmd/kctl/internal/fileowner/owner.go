@@ -1,11 +1,12 @@
 // Package fileowner keeps a broker's directories usable after root has run a command in them.
 //
-// A broker runs as a user of its own, and its repairs are typed with sudo. When such a command
-// ends, also with an error, each file that it has created gets the user and group of the directory
-// that holds it. Files that root had before stay root's.
+// A broker runs as its own user, and operators run repair commands with sudo. When such a command
+// ends, even with an error, each file that it created gets the user and group of the directory that
+// contains it. Files that root owned before the command are not changed.
 //
-// The obvious way is to become the directory's owner first. But a command also reads what that user
-// may not: a password file, Kafka's logs, or the files of a broker that has always run as root.
+// Switching to the directory's owner before running the command would be simpler. But a command
+// also reads files that this user may not be able to read: a password file, Kafka's logs, or the
+// files of a broker that has always run as root.
 package fileowner
 
 import (
@@ -17,28 +18,29 @@ import (
 	"path/filepath"
 )
 
-// fileStat is what the system records about a file.
+// fileStat holds a file's owner, inode number and link count.
 type fileStat struct {
 	uid, gid int
 	inode    uint64
 	links    uint64
 }
 
-// fileID tells a file from another one that has replaced it under the same path.
+// fileID identifies a file. The inode distinguishes it from another file that has replaced it at
+// the same path.
 type fileID struct {
 	path  string
 	inode uint64
 }
 
-// Tracker knows the files that root had in some directories before a command wrote there. The zero
-// value watches nothing.
+// Tracker records which files root owned in a set of directories before a command wrote to them.
+// The zero value tracks nothing.
 type Tracker struct {
 	dirs   map[string]bool
 	before map[fileID]bool
 }
 
-// Add must be called before the command writes into dirs, which need not exist yet. It does nothing
-// unless the process is root's.
+// Add starts tracking dirs, which need not exist yet. It must be called before the command writes
+// to them. It does nothing unless the process runs as root.
 func (w *Tracker) Add(dirs ...string) {
 	if os.Geteuid() != 0 {
 		return
@@ -52,7 +54,7 @@ func (w *Tracker) Add(dirs ...string) {
 			continue
 		}
 		w.dirs[dir] = true
-		// RestoreOwner meets the same errors, and reports them.
+		// RestoreOwner encounters the same errors, and reports them.
 		_ = walk(dir, func(_ *os.Root, _ string, f fileID, _ fileStat) error {
 			w.before[f] = true
 			return nil
@@ -60,7 +62,8 @@ func (w *Tracker) Add(dirs ...string) {
 	}
 }
 
-// RestoreOwner gives root's new files to the owners of their directories.
+// RestoreOwner changes the owner of each file that root has created since Add to the owner of its
+// directory.
 func (w *Tracker) RestoreOwner() error {
 	var errs []error
 	for dir := range w.dirs {
@@ -78,8 +81,8 @@ func (w *Tracker) RestoreOwner() error {
 	return errors.Join(errs...)
 }
 
-// resolveRoot returns the real path of a directory. For one that does not exist, it returns the first
-// directory that has to be created on the way to it.
+// resolveRoot returns the absolute path of a directory, with symbolic links resolved. If the
+// directory does not exist, it returns the topmost directory that must be created for it.
 func resolveRoot(dir string) string {
 	if abs, err := filepath.Abs(dir); err == nil {
 		dir = abs
@@ -93,12 +96,14 @@ func resolveRoot(dir string) string {
 	return filepath.Join(dir, missing)
 }
 
-// visitor gets one of root's files, and the identity of the directory that holds it.
+// visitor is called with a file that root owns, and with the owner of the directory that contains
+// it.
 type visitor func(parent *os.Root, name string, f fileID, ofParent fileStat) error
 
-// walk visits root's files in and including path, each directory before its contents. Below path it
-// enters no directory that stays root's. The owner of a directory decides where its links lead, so
-// walk follows no symbolic link, and leaves out files that have a second name.
+// walk visits the files that root owns at and below path, each directory before its contents. Below
+// path, it does not enter a directory that remains owned by root. A directory's owner controls
+// where the links in it lead, so walk does not follow symbolic links, and skips files that have
+// more than one hard link.
 func walk(path string, visit visitor) error {
 	parent, err := os.OpenRoot(filepath.Dir(path))
 	if err != nil {
@@ -148,8 +153,8 @@ func ignoreNotExist(err error) error {
 	return err
 }
 
-// OwnedByOtherUser reports whether a file, or the symbolic link at its path, belongs to neither this
-// process's user nor root.
+// OwnedByOtherUser reports whether a file, or the symbolic link at its path, belongs to neither
+// this process's user nor root.
 func OwnedByOtherUser(path string) bool {
 	foreign := func(info fs.FileInfo, err error) bool {
 		return err == nil && statOf(info).uid != 0 && statOf(info).uid != os.Geteuid()

@@ -2,5 +2,5 @@ package fileowner
 
 import "io/fs"
 
-// statOf has nothing to say on Windows, which has no root.
+// statOf returns the zero value on Windows, which has no root user.
 func statOf(fs.FileInfo) fileStat { return fileStat{} }

@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// groupChange is one line of what a command did to a group.
+// groupChange is one output row of a command that changes a group.
 type groupChange struct {
 	group, topic string
 	partition    *int32
@@ -85,7 +85,7 @@ func groupDelete(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	return withStatus(rows, status), err
 }
 
-// withStatus gives the status of a change to the rows that have none of their own.
+// withStatus sets the status of the rows that do not have one yet.
 func withStatus(rows []groupChange, status string) []groupChange {
 	for i := range rows {
 		rows[i].status = cmp.Or(rows[i].status, status)

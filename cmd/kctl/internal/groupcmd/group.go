@@ -1,4 +1,7 @@
-// Package groupcmd implements `kctl group`: members, lag and committed offsets.
+// Package groupcmd implements `kctl group` and `kctl share-group`, which show the members and lag
+// of groups, and reset, export, import and delete their offsets. The logic is in package groupops.
+// This package also has the worker of `kctl share-group work`, which runs a program for each
+// record.
 package groupcmd
 
 import (

@@ -144,7 +144,8 @@ func resetLive(c *cli.Context, l *admin.Client, changes []groupops.OffsetChange)
 	return err
 }
 
-// offsetsToCopy reads the targets group:OTHER and file:FILE. It returns nil for all others.
+// offsetsToCopy returns the offsets for the reset targets group:OTHER and file:FILE. It returns nil
+// for all other targets.
 func offsetsToCopy(ctx context.Context, l *admin.Client, r groupops.Reset) (map[ops.TopicPartition]int64, error) {
 	switch kind, name, _ := strings.Cut(r.Target, ":"); {
 	case kind == "group" && name != "":

@@ -86,8 +86,8 @@ func isShareGroupCommand(c *cli.Context) bool {
 	return slices.ContainsFunc(c.Lineage(), func(c *cli.Context) bool { return c.Command != nil && c.Command.Name == shareNoun })
 }
 
-// requireShareGroups refuses arguments of `kctl share-group` that name groups which are not share
-// groups.
+// requireShareGroups returns an error if the command runs under `kctl share-group` and an argument
+// names a group of another type.
 func requireShareGroups(ctx context.Context, l *admin.Client, c *cli.Context) error {
 	if !isShareGroupCommand(c) {
 		return nil

@@ -24,13 +24,17 @@ import (
 )
 
 const (
-	// rejectExitCode is EX_DATAERR of sysexits.h.
+	// rejectExitCode is the exit status with which a program rejects a record: EX_DATAERR in
+	// sysexits.h.
 	rejectExitCode = 65
-	// idleCheckInterval is how long a worker goes without a record before it asks whether it can get any.
+	// idleCheckInterval is how long a worker waits without a record before it checks whether it can
+	// still receive any.
 	idleCheckInterval = 5 * time.Second
-	// renewInterval is far shorter than a lock, because only a renewal shows that the lock is lost.
+	// renewInterval is much shorter than a record's lock duration, because only a failed renewal
+	// reveals that the lock is lost.
 	renewInterval = 200 * time.Millisecond
-	// maxSignalLag is the longest wait for a signal that has reached the program first.
+	// maxSignalLag is the longest that the worker waits for a signal that may have reached the
+	// program first.
 	maxSignalLag = 250 * time.Millisecond
 )
 
@@ -70,8 +74,8 @@ type worker struct {
 	group   string
 	topics  []string
 	program []string
-	blocked bool      // the user has been told that no record can come
-	lastEnd time.Time // of the previous job
+	blocked bool      // the user was warned that no records can arrive
+	lastEnd time.Time // when the previous job ended
 }
 
 func work(s *ui.Session, c *cli.Context) error {
@@ -132,7 +136,8 @@ func (w *worker) run(ctx context.Context, limit int) error {
 	return ctx.Err()
 }
 
-// warnIfBlocked warns once if the brokers or the topics are gone. The member only tries again.
+// warnIfBlocked warns once if the brokers are unreachable or the topics no longer exist. The group
+// member itself only keeps retrying.
 func (w *worker) warnIfBlocked(ctx context.Context) {
 	bounded, cancel := context.WithTimeout(ctx, idleCheckInterval)
 	defer cancel()
@@ -146,8 +151,8 @@ func (w *worker) warnIfBlocked(ctx context.Context) {
 	w.blocked = err != nil
 }
 
-// handle runs the program, acknowledges the job by how that ended, and says what became of it. ctx
-// ends with a signal.
+// handle runs the program, acknowledges the record according to how the program ended, and prints
+// the outcome. A signal cancels ctx.
 func (w *worker) handle(ctx context.Context, job *shareworker.Job) error {
 	s := w.l.Session
 	program, err := w.runner.Start(w.command(job), job.Value, job.LockedUntil)
@@ -167,7 +172,7 @@ func (w *worker) handle(ctx context.Context, job *shareworker.Job) error {
 	}
 	status, outcome := ackStatusFor(program.State(), w.signalled(ctx))
 	if status == kgo.AckRelease {
-		program.Kill() // its children must not work beside the next delivery
+		program.Kill() // its children must not overlap a redelivery
 	} else {
 		program.Detach()
 	}
@@ -198,8 +203,8 @@ func (w *worker) command(job *shareworker.Job) *exec.Cmd {
 	return cmd
 }
 
-// renewLock renews the lock until the program ends, or returns why the lock is lost. It passes Ctrl-C
-// on, since the terminal does not reach the program.
+// renewLock renews the record's lock until the program ends, and returns an error if the lock is
+// lost. It forwards Ctrl-C, because terminal signals do not reach the program.
 func (w *worker) renewLock(ctx context.Context, job *shareworker.Job, program *subprocess.Program) error {
 	stop := context.AfterFunc(ctx, func() {
 		if interrupted(ctx) {
@@ -221,9 +226,10 @@ func interrupted(ctx context.Context) bool {
 	return ctx.Err() != nil && strings.HasPrefix(context.Cause(ctx).Error(), syscall.SIGINT.String())
 }
 
-// signalled reports whether a signal may have reached the program. A service manager signals one
-// process after the other, so the guard's signal can still be on its way. Until the worker has had
-// its own, the wait takes a twentieth of its time at most, unless jobs are very short.
+// signalled reports whether a signal may have reached the program. A service manager signals the
+// processes one after another, so the signal to the supervisor process may still be on its way, and
+// signalled waits for it briefly. Unless the worker itself has been signalled, the wait is at most
+// a twentieth of the time since the previous job, or a millisecond for very short jobs.
 func (w *worker) signalled(ctx context.Context) bool {
 	timeutil.Sleep(ctx.Done(), min(max(time.Since(w.lastEnd)/20, time.Millisecond), maxSignalLag))
 	if ctx.Err() != nil {
@@ -233,7 +239,8 @@ func (w *worker) signalled(ctx context.Context) bool {
 	return interrupted(ctx) || w.runner.Signalled()
 }
 
-// ackStatusFor trusts no exit status after a signal, since many programs then exit with 0.
+// ackStatusFor returns the acknowledgement for a program's exit status, and a description of it.
+// After a signal the record is always released, because many programs then exit with 0.
 func ackStatusFor(end *os.ProcessState, signalled bool) (kgo.AckStatus, string) {
 	switch {
 	case signalled:
@@ -246,9 +253,10 @@ func ackStatusFor(end *os.ProcessState, signalled bool) (kgo.AckStatus, string) 
 	return kgo.AckRelease, "released (" + end.String() + ")"
 }
 
-// redeliveryNote continues the line about a released job that will not, or may not, come again.
+// redeliveryNote returns a suffix for the message about a released record, if the record has
+// reached its delivery limit or may have reached it.
 func (w *worker) redeliveryNote(ctx context.Context, job *shareworker.Job) string {
-	if job.Delivery == 1 { // no limit is that low
+	if job.Delivery == 1 { // the limit is at least 2
 		return ""
 	}
 	switch limit := w.deliveryLimit(ctx); {

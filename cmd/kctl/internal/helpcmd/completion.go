@@ -24,13 +24,17 @@ import (
 // followed by a tab and a description.
 const CompleteCommandName = "__complete"
 
-// emptyWord stands for an empty current word where a shell cannot pass one.
+// emptyWord is a placeholder for an empty current word, for shells that cannot pass an empty
+// argument.
 const emptyWord = "__empty"
 
 var completionScripts = map[string]string{
-	// It also runs in bash 3.2, which macOS has: that one cannot source a pipe, and lacks compopt.
-	// A command may stand in a group's name. So it avoids compgen -W, which would run that, and offers
-	// nothing after a quote, where the escapes of %q mean something else.
+	// The script must also run in bash 3.2, which macOS ships. That version cannot source a pipe,
+	// and has no compopt.
+	//
+	// A group name may contain a shell command. The script therefore avoids compgen -W, which would
+	// run it, and offers no completions after a quote, where the escapes of %q have a different
+	// meaning.
 	"bash": `# bash completion of kctl: eval "$(kctl completion bash)"
 _kctl() {
 	local words=() n=-1 i word previous= typed

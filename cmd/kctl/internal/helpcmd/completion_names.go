@@ -25,7 +25,7 @@ const (
 	completionCacheTTL = 30 * time.Second
 )
 
-// listers ask a cluster for the names of a kind.
+// listers has, for each kind of resource, the function that fetches the names from a cluster.
 var listers = map[string]func(*admin.Client, *cli.Context) ([]string, error){
 	"topic": func(l *admin.Client, c *cli.Context) (names []string, _ error) {
 		topics, err := l.Topics(c.Context, nil, false)
@@ -67,7 +67,7 @@ func clusterNames(ctx context.Context, s *ui.Session, inv cmdline.Invocation, ki
 	if err != nil {
 		return nil
 	}
-	if found, err := admin.UntrustedFileInUse(s, c); err != nil || found != "" { // a press of Tab is no order to go there
+	if found, err := admin.UntrustedFileInUse(s, c); err != nil || found != "" { // Tab must not connect to an untrusted project's address
 		return nil
 	}
 	var names []string
@@ -98,7 +98,7 @@ func clusterNames(ctx context.Context, s *ui.Session, inv cmdline.Invocation, ki
 // profileNames lists the profiles of the project and of the user.
 func profileNames(s *ui.Session) []candidate {
 	var names []string
-	user, _ := admin.UserProfilesPath(s) // a path that is empty has no profiles
+	user, _ := admin.UserProfilesPath(s) // an empty path has no profiles
 	for _, file := range []string{admin.ProjectProfilesPath(s), user} {
 		if p, err := admin.ReadProfiles(file); err == nil {
 			names = slices.AppendSeq(names, maps.Keys(p.Profiles))

@@ -1,4 +1,6 @@
-// Package helpcmd implements `kctl explain`, `kctl man` and shell completion.
+// Package helpcmd implements `kctl explain`, `kctl man` and shell completion. The man pages and the
+// completions are generated from the command tree. Topic, group and subject names are fetched from
+// the cluster and cached briefly.
 package helpcmd
 
 import (

@@ -89,7 +89,7 @@ func runACLs(a *toolCall) error {
 	return a.dispatch(subcommands{"list": q.list, "add": q.add, "remove": q.remove})
 }
 
-// warnOfCommas names values that look like lists. Kafka's tool does not split them either.
+// warnOfCommas warns of values that look like lists. Kafka's tool does not split them either.
 func warnOfCommas(a *toolCall) {
 	for _, option := range nameList("topic group transactional-id delegation-token allow-host deny-host").list() {
 		for _, value := range a.values[option] {
@@ -228,7 +228,7 @@ func (q aclCall) remove(ctx context.Context, a *toolCall, l *admin.Client) error
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(a.ctx, l.Timeout) // the question may have used up the first timeout
+	ctx, cancel := context.WithTimeout(a.ctx, l.Timeout) // the prompt may have used up the first timeout
 	defer cancel()
 	if err := cmp.Or(l.DeleteACLs(ctx, selected)...); err != nil {
 		return err
@@ -236,8 +236,9 @@ func (q aclCall) remove(ctx context.Context, a *toolCall, l *admin.Client) error
 	return l.WaitForACLs(ctx, selected, false)
 }
 
-// warnOfUnmatched names each resource from which a removal takes nothing, or nothing of one of
-// its principals. The usual cause is the default --operation All, which matches only All itself.
+// warnOfUnmatched warns of each resource for which a removal matches no ACL, or no ACL of one of
+// the given principals. The usual cause is the default --operation All, which matches only All
+// itself.
 func (q aclCall) warnOfUnmatched(a *toolCall, have ops.ACLs, selected []acl.Binding) {
 	principals := slices.Concat(a.trimmedValues("allow-principal"), a.trimmedValues("deny-principal"))
 	for _, r := range q.resources {

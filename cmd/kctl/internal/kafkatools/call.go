@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-// subcommands are the functions of a tool's actions.
+// subcommands maps the names of a tool's actions to their functions.
 type subcommands map[string]func(context.Context, *toolCall, *admin.Client) error
 
 // dispatch connects and runs the subcommand that the call names.
@@ -96,8 +96,9 @@ func (a *toolCall) trimmedValues(name string) (values []string) {
 	return values
 }
 
-// selectingOptions are the options that would select more, or protect less, if an empty value were
-// read as none. Unlike kctl's own flags, all others may be empty: scripts for Kafka rely on that.
+// selectingOptions are the options that would widen a selection or disable a protection if an empty
+// value were treated as absent. Unlike kctl's own flags, all other options may be empty, because
+// scripts for Kafka rely on that.
 var selectingOptions = []string{
 	"topic", "topic-id", "topic-list", "topic-partitions", "partition", "include", "whitelist", "broker-list",
 	"entity-name", "input-topic", "input-topics", "intermediate-topics", "internal-topics", "transactional-id-pattern",

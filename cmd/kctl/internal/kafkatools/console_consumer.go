@@ -82,7 +82,7 @@ func runConsoleConsumer(a *toolCall) error {
 			"org.apache.kafka.common.errors.TimeoutException")
 	}
 	a.s.Info("Processed a total of %d messages", n)
-	if errors.Is(err, recordio.ErrIdle) || errors.Is(err, context.Canceled) { // Ctrl-C is how it ends
+	if errors.Is(err, recordio.ErrIdle) || errors.Is(err, context.Canceled) { // Ctrl-C is the normal way to exit
 		return nil
 	}
 	return err
@@ -101,7 +101,7 @@ func (a *toolCall) printRecord(f *consoleFormat, r *kgo.Record) error {
 	return err
 }
 
-// subscription reads the options and properties that say how the console consumer reads.
+// subscription builds the console consumer's subscription from its options and properties.
 func (a *toolCall) subscription() (q recordio.Subscription, err error) {
 	options := properties{"isolation.level": a.value("isolation-level"), "group.id": a.value("group")}
 	if a.has("from-beginning") {
@@ -168,8 +168,8 @@ func (a *toolCall) consumedTopics(l *admin.Client, reset kgo.Offset) ([]kgo.Opt,
 	return []kgo.Opt{kgo.ConsumePartitions(only)}, cmp.Or(errPartition, err)
 }
 
-// partitionStart reads --offset. One outside the log moves to the log's nearer end, unless
-// auto.offset.reset asks for something else.
+// partitionStart parses --offset. An offset outside the log is clamped to the log's start or end,
+// unless auto.offset.reset specifies another policy.
 func (a *toolCall) partitionStart(l *admin.Client, partition int32, reset kgo.Offset) (kgo.Offset, error) {
 	text := strings.ToLower(a.value("offset"))
 	switch text {

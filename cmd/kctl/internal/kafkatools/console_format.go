@@ -68,7 +68,7 @@ func newConsoleFormat(p properties, unknown func(setting, class string)) *consol
 	add("timestamp", timestampField)
 	add("partition", func(r *kgo.Record) (string, error) { return fmt.Sprint("Partition:", r.Partition), nil })
 	add("offset", func(r *kgo.Record) (string, error) { return fmt.Sprint("Offset:", r.Offset), nil })
-	add("delivery", func(*kgo.Record) (string, error) { return "Delivery:NOT_PRESENT", nil }) // of share groups
+	add("delivery", func(*kgo.Record) (string, error) { return "Delivery:NOT_PRESENT", nil }) // only share groups have a delivery count
 	add("epoch", func(r *kgo.Record) (string, error) { return fmt.Sprint("Epoch:", r.LeaderEpoch), nil })
 	add("headers", headersField(textOf("headers.deserializer"), p.take("headers.separator", ",")))
 	add("key", func(r *kgo.Record) (string, error) { return key(r.Key) })
@@ -115,7 +115,7 @@ func headersField(value deserializer, separator string) recordField {
 	}
 }
 
-// A deserializer returns the text that Java prints for the object in some bytes.
+// A deserializer returns the text that Java prints for a serialized object.
 type deserializer func([]byte) (string, error)
 
 var deserializers = map[string]deserializer{

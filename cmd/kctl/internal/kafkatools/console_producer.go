@@ -83,7 +83,8 @@ func runConsoleProducer(a *toolCall) error {
 	return errors.Join(sendLines(a, read, p), p.Flush())
 }
 
-// sendLines goes on after a record that has failed, as Kafka's tool does, unless --sync is given.
+// sendLines produces a record for each input line. Like Kafka's tool, it continues after a record
+// has failed, unless --sync is given.
 func sendLines(a *toolCall, read *consoleReader, p *recordio.Producer) error {
 	oneByOne, outcome := a.has("sync"), make(chan error, 1)
 	for n := 1; ; n++ {

@@ -39,7 +39,7 @@ func describeGroupOffsets(a *toolCall, g *groupops.ConsumerGroup) {
 		"GROUP", "TOPIC", "PARTITION", "LEADER-EPOCH", "CURRENT-OFFSET", "LOG-END-OFFSET", "LAG", "CONSUMER-ID", "HOST", "CLIENT-ID",
 	}}
 	for _, p := range g.Partitions {
-		if p.Committed == nil { // scripts parse this table, so it stays as Kafka's: no lag without an offset
+		if p.Committed == nil { // scripts parse this table, so match Kafka: no lag without an offset
 			p.Lag = nil
 			if p.Member == nil {
 				continue

@@ -27,7 +27,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// inputFiles are the files and inputs that the command lines name.
+// inputFiles are the files and inputs that the command lines refer to.
 var inputFiles = map[string]string{
 	"client.properties":    "client.id=script\n",
 	"topic.properties":     "segment.bytes=2097152\n",
@@ -62,7 +62,8 @@ func check(err error) {
 	}
 }
 
-// A stage gives every command line the same cluster: it replaces a broker that a line has changed.
+// A testCluster provides the same initial state to every command line. It replaces its broker
+// whenever a command has changed that state.
 type testCluster struct {
 	t            *testing.T
 	dir          string
@@ -71,14 +72,14 @@ type testCluster struct {
 	cl, alice    *kgo.Client
 	adm          *kadm.Client
 	placeholders []string // placeholders and their values, in pairs
-	before       []string // the state that each line finds
+	before       []string // the state before each command line
 }
 
 var clusterCount atomic.Int32
 
 func newTestCluster(t *testing.T) *testCluster {
-	// On a host of its own, a client that one of Kafka's tools has left running reaches no other
-	// test's server.
+	// Each broker has a host address of its own, so a client that one of Kafka's tools has left
+	// running cannot reach another test's server.
 	host := fmt.Sprintf("127.%d.%d.%d", 200+clusterCount.Add(1)%50, os.Getpid()>>8&255, os.Getpid()&255)
 	s := &testCluster{t: t, dir: t.TempDir() + "/", plain: testkit.ReserveAddr(t, host), sasl: testkit.ReserveAddr(t, host)}
 	for name, text := range inputFiles {
@@ -227,7 +228,7 @@ func (s *testCluster) fetch(t kadm.TopicDetail, partition int32, from int64) *km
 	return &must(req.RequestWith(s.t.Context(), s.cl.SeedBrokers()[0])).Topics[0].Partitions[0]
 }
 
-// stateLines are the state of a cluster, one line for each thing in it.
+// stateLines describes the state of a cluster, with one line for each resource.
 type stateLines []string
 
 func (f *stateLines) add(format string, args ...any) { *f = append(*f, fmt.Sprintf(format, args...)) }
@@ -322,7 +323,8 @@ func bytesText(b []byte) string {
 	return fmt.Sprintf("'%s'", b)
 }
 
-// changes returns what a line has added (+) and removed (-), and retires a broker that has changed.
+// changes returns what a command line has added (+) and removed (-), and stops the broker if its
+// state has changed.
 func (s *testCluster) changes() (changes []string) {
 	after := s.state()
 	for sign, pair := range map[string][2][]string{"+": {after, s.before}, "-": {s.before, after}} {

@@ -33,10 +33,11 @@ var rules = sync.OnceValue(func() (all []rule) {
 	return all
 })
 
-// normalized returns an answer without what differs by nature, or by the width of columns.
+// normalized returns a result as text, without the parts that inevitably differ and without column
+// padding.
 func (a toolResult) normalized(call string) string {
 	var lines []string
-	if a.Status == 0 { // the words of a failure are Java's
+	if a.Status == 0 { // error output is specific to Java, and is not compared
 		lines = strings.Split(a.Out, "\n")
 	}
 	lines = append(lines, a.Changes...)
@@ -65,7 +66,8 @@ func (a toolResult) normalized(call string) string {
 	return strings.Join(append([]string{fmt.Sprint("status ", a.Status)}, lines...), "\n")
 }
 
-// compareResults describes how two answers differ, unless a rule allows that.
+// compareResults describes how two results differ. It returns "" if they are equal or a rule allows
+// the difference.
 func compareResults(tool string, theirs, ours toolResult) string {
 	call := tool + " " + theirs.Line
 	want, got := theirs.normalized(call), ours.normalized(call)

@@ -17,8 +17,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-// Kafka's own tools are the referee of ours. Both get the same command line and the same broker, so
-// that every difference is one of the tools.
+// These are differential tests of our tools against Kafka's own. Both get the same command line and
+// the same broker, so that every difference is caused by the tools.
 
 var (
 	askKafka = flag.Bool("kafka", false, "ask Kafka's tools, from the jars in $KAFKA_JARS, and not their recording")
@@ -28,17 +28,18 @@ var (
 
 const (
 	recordingsDir   = "testdata/referee/"
-	consumerTimeout = 5 * time.Second // of a consumer that may get no record
+	consumerTimeout = 5 * time.Second // for a consumer that may receive no record
 )
 
-// An answer is what a tool did with a command line.
+// A toolResult is the exit status, the output and the effects of running a tool with one command
+// line.
 type toolResult struct {
 	Line    string
 	Status  int      `json:",omitempty"`
 	Out     string   `json:",omitempty"`
 	Changes []string `json:",omitempty"`
 	Err     string   `json:",omitempty"` // not compared
-	Waited  bool     `json:",omitempty"` // a consumer ran out of patience
+	Waited  bool     `json:",omitempty"` // a consumer timed out
 }
 
 // A runner runs one of Kafka's tools, or one of ours.
@@ -92,7 +93,7 @@ func (s *testCluster) runLine(run runner, spec *toolSpec, line string, wait time
 	return a
 }
 
-// kafkaResults generates a tool's lines, and gives them to Kafka's tool.
+// kafkaResults generates a tool's command lines, and runs them with Kafka's tool.
 func (s *testCluster) kafkaResults(kafka runner, spec *toolSpec) (results []toolResult) {
 	var help strings.Builder
 	for _, line := range spec.varied {
@@ -122,8 +123,9 @@ func (s *testCluster) kafkaResults(kafka runner, spec *toolSpec) (results []tool
 	return results
 }
 
-// recordedResults returns those to the lines that were written by hand, and to some generated ones.
-// It leaves out those that a consumer gives only if it is quicker than its timeout.
+// recordedResults returns the recorded results for the command lines that are listed explicitly,
+// and for a sample of the generated ones. It skips results that depend on a consumer being faster
+// than its timeout.
 func recordedResults(t *testing.T, spec *toolSpec) (results []toolResult) {
 	written, n := slices.Concat(spec.varied, spec.fixed), 0
 	for line := range bytes.Lines(must(os.ReadFile(recordingsDir + spec.name + ".jsonl"))) {
@@ -172,7 +174,8 @@ func TestToolsBehaveAsKafkasDo(t *testing.T) {
 	t.Logf("compared %d command lines", lines)
 }
 
-// ourConsumerTimeout is long where records are known to come, so that a slow machine changes no answer.
+// ourConsumerTimeout returns a long timeout if records are expected, so that a slow machine does
+// not change the result.
 func ourConsumerTimeout(theirs toolResult) time.Duration {
 	switch {
 	case !theirs.Waited && (theirs.Status == 0 || strings.Contains(theirs.Line, "Deserializer")):

@@ -157,8 +157,8 @@ func updateFeatures(ctx context.Context, a *toolCall, l *admin.Client) error {
 	return reportFeatures(a, verb, levels, resp)
 }
 
-// dropLowerLevels takes the features out of an upgrade whose level is higher already. Runbooks
-// turn a feature on with the level of the Kafka release for which they were written.
+// dropLowerLevels removes the features whose current level is already higher from an upgrade.
+// Runbooks enable a feature with the level of the Kafka release for which they were written.
 func dropLowerLevels(ctx context.Context, a *toolCall, l *admin.Client, levels map[string]int16) error {
 	resp, err := apiVersionsRequest(a.s).RequestWith(ctx, l.Kafka)
 	if err != nil {

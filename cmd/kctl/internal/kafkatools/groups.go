@@ -18,10 +18,11 @@ import (
 	"github.com/karstlog/karst/internal/ops/partitionops"
 )
 
-// groupTool is what differs between kafka-consumer-groups, kafka-share-groups and kafka-streams-groups.
+// groupTool holds what differs between kafka-consumer-groups, kafka-share-groups and
+// kafka-streams-groups.
 type groupTool struct {
 	kind             string
-	assignor         string // the heading of that column; empty: there is none
+	assignor         string // heading of the assignor column; empty: no such column
 	offsets, members func(*toolCall, *groupops.ConsumerGroup)
 }
 
@@ -136,7 +137,8 @@ func capitalized(word string) string { return strings.ToUpper(word[:1]) + word[1
 
 const groupStates nameList = "Assigning CompletingRebalance Dead Empty NotReady PreparingRebalance Reconciling Stable"
 
-// groupFilter reads --state or --type. A misspelled value would seem to say that no group has it.
+// groupFilter parses and validates --state or --type. A misspelled value would otherwise look as if
+// no group matched.
 func groupFilter(a *toolCall, option string, valid []string) ([]string, error) {
 	values := strings.Fields(strings.ReplaceAll(a.value(option), ",", " "))
 	for _, v := range values {
@@ -243,7 +245,7 @@ func (t groupTool) describe(ctx context.Context, a *toolCall, l *admin.Client, n
 	groups, err := groupops.DescribeWithLag(ctx, l.Ops(), []string{name})
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		a.print("\nError: %s group '%s' does not exist.", capitalized(t.kind), name)
-		return nil // as Kafka's tool has it
+		return nil // Kafka's tool also succeeds
 	}
 	if err != nil {
 		return err

@@ -42,7 +42,7 @@ func (t groupTool) resetOffsets(ctx context.Context, a *toolCall, l *admin.Clien
 		}
 		file.WarnOfOtherGroups(l.Ops(), names)
 	}
-	var idle []string // like Kafka's tool, skip the groups that run, and reset the others
+	var idle []string // like Kafka's tool, skip the active groups and reset the others
 	skipped := exit.ForEach(names, func(group string) error {
 		err := requireInactiveGroup(ctx, a, l, group)
 		if err == nil {
@@ -65,7 +65,7 @@ func (t groupTool) resetOffsets(ctx context.Context, a *toolCall, l *admin.Clien
 	return exit.Join(skipped, err)
 }
 
-// applyResets commits the moves if it is asked to, and prints them.
+// applyResets commits the new offsets if --execute is given, and prints them.
 func (t groupTool) applyResets(ctx context.Context, a *toolCall, l *admin.Client, all []groupops.OffsetChange,
 	severalGroups bool,
 ) (err error) {
@@ -120,8 +120,9 @@ func (t groupTool) planResets(
 	return all, nil
 }
 
-// committedPartitions is what "all topics" means to Kafka's tools: the partitions in which a group
-// has an offset, or a share group's whole topics. Some topics, if there are any, limit the result.
+// committedPartitions returns what "all topics" means in Kafka's tools: the partitions in which a
+// group has an offset, or whole topics for a share group. For other group types, a non-empty map
+// some limits the result to its topics.
 func (t groupTool) committedPartitions(ctx context.Context, l *admin.Client, group string, some map[string][]int32,
 ) (map[string][]int32, error) {
 	have, err := groupops.CommittedOffsets(ctx, l.Ops(), group)
@@ -137,7 +138,8 @@ func (t groupTool) committedPartitions(ctx context.Context, l *admin.Client, gro
 	return only, err
 }
 
-// groupsInFile chooses the groups that a file resets. Unlike group import, Kafka's tool never copies between groups.
+// groupsInFile returns the groups that an offsets file resets. Unlike `kctl group import`, Kafka's
+// tool never copies offsets between groups.
 func groupsInFile(a *toolCall, file groupops.OffsetsFile, names []string) ([]string, error) {
 	switch {
 	case file[""] != nil && (len(names) != 1 || len(file) > 1):

@@ -17,8 +17,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// noTopics selects nothing. In KIP-1279 a mirror without topics.include copies nothing until
-// --start, where Karst's default is every topic.
+// noTopics is a pattern that matches no topic. In KIP-1279 a mirror without topics.include copies
+// nothing until --start, whereas Karst's default is every topic.
 const noTopics = mirror.MatchNone
 
 func mirrorsTool() Tool {
@@ -128,7 +128,7 @@ func startMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) err
 		}
 	}
 	added := q.Topics
-	if include := mirror.SplitPatterns(before.Settings[mirror.TopicsInclude]); len(include) > 0 { // else it has all
+	if include := mirror.SplitPatterns(before.Settings[mirror.TopicsInclude]); len(include) > 0 { // otherwise it includes all topics
 		include = slices.DeleteFunc(include, func(p string) bool { return p == noTopics || slices.Contains(added, p) })
 		q.Topics = nil
 		q.Settings = map[string]string{mirror.TopicsInclude: strings.Join(append(include, added...), ",")}

@@ -9,34 +9,37 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-// A grammar says which options have an effect in which call of a tool. admit alone judges the
-// others, before the tool connects: an option that seems to narrow a deletion must never be
-// dropped. Where nothing can be lost it only warns, since scripts may pass such options.
+// A grammar describes which options have an effect on each action of a tool. All other options are
+// handled in one place, checkOptions, before the tool connects. An option that seems to narrow a
+// deletion must never be ignored, so it is an error. If no data can be lost, checkOptions only
+// warns, since scripts may pass such options.
 type grammar struct {
 	actions      []action
 	byOperand    bool       // the action is a subcommand, and not an option
-	repeatable   nameList   // every value of these counts; of other options, only the last
-	precedence   []nameList // of each list, only the first that is given counts
-	singleValued nameList   // a second value of these is refused by every action
-	// dependsOn are options that have an effect only beside one of some others.
+	repeatable   nameList   // every value of these options is used; for others, only the last
+	precedence   []nameList // in each list, the earliest option that is given overrides the rest
+	singleValued nameList   // every action rejects a second value for these options
+	// dependsOn maps an option to the options of which at least one must be given for it to have an
+	// effect.
 	dependsOn map[string]nameList
 }
 
-// An action is one thing that a tool does. A tool that does only one has an action without a name.
+// An action is one operation of a tool, such as --create. A tool with a single operation has one
+// action without a name.
 type action struct {
 	name     string
-	requires nameList // a|b is one of the two
-	accepts  nameList // besides those that it needs, and connectionOptions
-	// destructive reports whether a call deletes or overwrites data. Such a call refuses every option
-	// without effect, except those in tolerates, which Kafka's tool accepts too.
+	requires nameList // a|b requires either option
+	accepts  nameList // in addition to the required options and connectionOptions
+	// destructive reports whether a call deletes or overwrites data. Such a call rejects every
+	// option that has no effect, except those in tolerates, which Kafka's tool accepts too.
 	destructive func(*toolCall) bool
 	tolerates   nameList
-	precedence  []nameList // besides those of the tool
-	rejects     nameList   // wherever they have no effect, because success would be a lie
-	advice      string     // for a refusal
+	precedence  []nameList // in addition to the tool's lists
+	rejects     nameList   // an error if they have no effect, because success would be misleading
+	advice      string     // shown when an option is rejected
 }
 
-// nameList are names, separated by spaces.
+// nameList is a space-separated list of names.
 type nameList string
 
 func (w nameList) list() []string { return strings.Fields(strings.ReplaceAll(string(w), "|", " ")) }
@@ -55,7 +58,8 @@ func always(*toolCall) bool { return true }
 
 func (a *toolCall) hasAny(names nameList) bool { return slices.ContainsFunc(names.list(), a.has) }
 
-// checkOptions chooses the call's action, and refuses or removes each option that has no effect on it.
+// checkOptions determines the call's action, and rejects or removes each option that has no effect
+// on it.
 func (a *toolCall) checkOptions() error {
 	g, ok := grammars[a.tool.name]
 	if !ok {
@@ -93,7 +97,8 @@ func (a *toolCall) checkOptions() error {
 	return nil
 }
 
-// isSet reports whether an option is given, with a value if it takes one. A group may have no name.
+// isSet reports whether an option is given, with a value if it takes one. A group's name may be
+// empty.
 func (a *toolCall) isSet(name string) bool {
 	o, _ := a.option(name)
 	return a.has(name) && (o.kind == switchOption || a.value(name) != "" || name == "group")
@@ -122,7 +127,8 @@ func (act action) uses(option string) bool {
 	return option == act.name || act.requires.has(option) || act.accepts.has(option) || connectionOptions.has(option)
 }
 
-// whyUnused says why some values of an option have no effect, if that is so, and returns the others.
+// whyUnused returns the reason why some values of an option have no effect, and the values that
+// remain in effect. The reason is "" if all values are used.
 func (g grammar) whyUnused(a *toolCall, act action, title, option string) (why string, kept []string) {
 	values := a.values[option]
 	switch {

@@ -31,7 +31,8 @@ func TestEveryOptionIsUsedOrDocumentedAsIgnored(t *testing.T) {
 	}
 }
 
-// No line names a broker, so all of this is said before a connection.
+// No command line specifies a broker, so all of these messages must appear before the tool
+// connects.
 func TestNoOptionIsIgnoredSilently(t *testing.T) {
 	const producer, consumer = "kafka-console-producer --topic t ", "kafka-console-consumer --topic t "
 	for _, c := range []struct{ line, want string }{

@@ -13,8 +13,8 @@ const (
 	aclEntryOptions    nameList = "allow-principal deny-principal allow-host deny-host producer consumer idempotent "
 )
 
-// grammars has an entry for each tool with options. An option that no action names is accepted for
-// the sake of Kafka's scripts, and never has an effect.
+// grammars has an entry for each tool with options. An option that no action lists is accepted for
+// compatibility with existing scripts, and never has an effect.
 var grammars = map[string]grammar{
 	"kafka-topics": {
 		actions: []action{
@@ -254,9 +254,9 @@ var grammars = map[string]grammar{
 
 // groupOptions are the options in which the tools for groups differ.
 type groupOptions struct {
-	deleted, reset nameList // they choose the topics of --delete-offsets and of --reset-offsets
-	internal       nameList // they delete internal topics
-	harmless       nameList // a deletion tolerates them
+	deleted, reset nameList // select the topics for --delete-offsets and for --reset-offsets
+	internal       nameList // options that delete internal topics
+	harmless       nameList // options that a deletion tolerates
 }
 
 func (o groupOptions) grammar(more ...action) grammar {

@@ -160,7 +160,7 @@ func generateReassignment(ctx context.Context, a *toolCall, l *admin.Client, lis
 		}
 	}
 	current := describeReplicas(rows, partitionops.ReplicaDirs(ctx, l.Ops()))
-	anew := placement.Request{Brokers: brokers, Goal: placement.GoalSpreadTopics} // as Kafka's tool, it ignores where they are
+	anew := placement.Request{Brokers: brokers, Goal: placement.GoalSpreadTopics} // like Kafka's tool, ignore the current placement
 	for _, r := range rows {
 		anew.Partitions = append(anew.Partitions,
 			placement.Partition{Topic: r.Topic, Index: r.Partition, ReplicationFactor: len(r.Target())})
@@ -193,7 +193,7 @@ func describeReplicas(rows []partitionops.PartitionRow, dirs map[partitionops.Pa
 		}
 		f.Partitions = append(f.Partitions, p)
 	}
-	b, _ := json.Marshal(f) // strings and numbers
+	b, _ := json.Marshal(f) // cannot fail for strings and numbers
 	return string(b)
 }
 
@@ -264,7 +264,7 @@ func verifyReassignment(ctx context.Context, a *toolCall, l *admin.Client, wante
 				output.JoinInts(have[tp]), output.JoinInts(wanted.Replicas[tp]))
 		}
 	}
-	if verifyDirMoves(ctx, a, l, wanted.Dirs) && len(running) == 0 { // other plans' moves share the brokers' throttles
+	if verifyDirMoves(ctx, a, l, wanted.Dirs) && len(running) == 0 { // other reassignments share the brokers' throttles
 		a.print("")
 		return clearThrottles(ctx, a, l, wanted.Replicas)
 	}

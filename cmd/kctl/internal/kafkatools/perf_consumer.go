@@ -53,10 +53,10 @@ func consumerPerfTool() Tool {
 // consumerPerf is one run of the tool.
 type consumerPerf struct {
 	*toolCall
-	joined atomic.Pointer[time.Time] // when the first assignment came
+	joined atomic.Pointer[time.Time] // when the first assignment arrived
 }
 
-// consumerSample is what a consumer had read at one moment.
+// consumerSample holds the totals that a consumer had read at one moment.
 type consumerSample struct {
 	at             time.Time
 	records, bytes int64
@@ -155,5 +155,5 @@ func (p *consumerPerf) printStats(from, to consumerSample) {
 	mb, n := float64(to.bytes-from.bytes)/(1<<20), float64(to.records-from.records)
 	p.print("%s, %.4f, %.4f, %d, %.4f, %d, %d, %.4f, %.4f", head, float64(to.bytes)/(1<<20), mb/all.Seconds(), to.records, n/all.Seconds(),
 		joining.Milliseconds(), fetching.Milliseconds(), mb/fetching.Seconds(), n/fetching.Seconds())
-	_ = p.s.Flush() // a failure shows at the last flush
+	_ = p.s.Flush() // the final flush reports any error
 }

@@ -223,7 +223,7 @@ func (p *producerPerf) acknowledged(sent time.Time, size int, steady bool) {
 		records, mb := w.rates()
 		p.print("%d records sent, %.1f records/sec (%.2f MB/sec), %.1f ms avg latency, %.1f ms max latency.",
 			w.latency.Count(), records, mb, w.meanMillis(), w.millis(1))
-		_ = p.s.Flush() // a failure shows at the last flush
+		_ = p.s.Flush() // the final flush reports any error
 		*w = sendStats{first: now}
 	}
 }

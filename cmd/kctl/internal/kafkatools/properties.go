@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 )
 
-// properties are the KEY=VALUE settings of a client, a reader or a formatter. Whoever obeys one
-// takes it out, so that what is left can be named as having no effect.
+// properties are the KEY=VALUE settings of a client, a reader or a formatter. The code that uses a
+// property removes it from the map, so that the remaining ones can be reported as having no effect.
 type properties map[string]string
 
 func (p properties) take(name, otherwise string) string {
@@ -29,8 +29,9 @@ func (p properties) take(name, otherwise string) string {
 	return value
 }
 
-// takeSwitch reads all but "true" as false, as Kafka does. A word such as "yes" that so leaves a
-// switch off has no effect, and stays.
+// takeSwitch removes and returns a boolean property. Like Kafka, it treats everything except "true"
+// as false. If a value such as "yes" leaves the switch at its default of false, the property stays
+// in the map, so that it is reported as having no effect.
 func (p properties) takeSwitch(name string, otherwise bool) bool {
 	value := p.take(name, strconv.FormatBool(otherwise))
 	word := strings.ToLower(strings.TrimSpace(value))
@@ -68,7 +69,7 @@ func (a *toolCall) readProperties(file string, options ...string) (p properties,
 	return p, nil
 }
 
-// put stores a pair that an option gives, and warns if that drops an earlier value.
+// put stores a KEY=VALUE pair from an option, and warns if that overrides an earlier value.
 func (a *toolCall) put(p properties, option, key, value string) {
 	if earlier, twice := p[key]; twice && earlier != value {
 		a.s.Warn("--%s sets %s more than once; only the last value is used", option, key)
@@ -76,15 +77,16 @@ func (a *toolCall) put(p properties, option, key, value string) {
 	p[key] = value
 }
 
-// clientProperties merges those of the file, of the command line, and of the tool's options, of
-// which the later win. It passes on what kctl's client obeys, and returns the rest and the idle ones.
+// clientProperties merges the client properties from the file, the command line and the tool's
+// options, in order of increasing precedence. It passes those that kctl's client supports on to the
+// connection. It returns the others, including those listed in the parameter unused.
 func (a *toolCall) clientProperties(unused nameList, ofOptions properties) (properties, error) {
 	all, errFile := admin.ReadClientFile(a.s, cmp.Or(a.clientFile(), a.s.Getenv("KCTL_COMMAND_CONFIG")))
 	given, err := a.readProperties("", "producer-property", "consumer-property", "producer-props", "command-property")
 	if err := cmp.Or(errFile, err); err != nil {
 		return nil, err
 	}
-	maps.DeleteFunc(all, func(name, _ string) bool { // the file's reader has named or used them
+	maps.DeleteFunc(all, func(name, _ string) bool { // ReadClientFile has already reported or used these
 		return !admin.IsClientProperty(name) || strings.HasPrefix(name, "config.providers")
 	})
 	honoured := func(name, _ string) bool {

@@ -8,7 +8,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-// toolOfClass maps the main classes of Kafka's tools to the tools. Packages are left out: most classes have moved.
+// toolOfClass maps the main classes of Kafka's tools to the tools. Package names are omitted,
+// because most classes have moved between Kafka releases.
 var toolOfClass = map[string]string{
 	"AclCommand":                "kafka-acls",
 	"BrokerApiVersionsCommand":  "kafka-broker-api-versions",

@@ -84,8 +84,9 @@ func startDaemon(a *toolCall) error {
 	return cmd.Process.Release()
 }
 
-// serverLockPattern names the files in the temporary directory by which kafka-server-stop finds brokers. A broker holds a
-// lock on its file and the kernel names the holder, so a stale file never leads to another process.
+// serverLockPattern returns the name pattern of the files in the temporary directory by which
+// kafka-server-stop finds brokers. A broker holds a lock on its file and the kernel reports the
+// lock's holder, so a stale file never identifies an unrelated process.
 func serverLockPattern(nodeID string) string { return "karst-server." + nodeID + ".*.lock" }
 
 func registerServer(nodeID int32) (unregister func(), err error) {

@@ -82,7 +82,8 @@ func showLogDirIDs(a *toolCall, b *config.Broker) error {
 	return errors.Join(problems...)
 }
 
-// formatLogDirs writes meta.properties, from which the first start takes the cluster id. It checks everything first.
+// formatLogDirs writes meta.properties, from which the broker reads the cluster id at its first
+// startup. It validates everything before it writes.
 func formatLogDirs(a *toolCall, b *config.Broker) error {
 	cluster, err := uuid.Parse(strings.TrimSuffix(a.value("cluster-id"), "=="))
 	if err != nil || cluster.IsZero() {
@@ -107,7 +108,7 @@ func formatLogDirs(a *toolCall, b *config.Broker) error {
 	a.s.Owners.Add(b.Data)
 	a.s.Owners.Add(b.LogDirs...)
 	dirs, err := unformattedDirs(a, b, m.ClusterID)
-	if len(dirs) > 0 && len(users) > 0 { // a script that formats at every start must not bring deleted users back
+	if len(dirs) > 0 && len(users) > 0 { // a script that formats at every startup must not recreate deleted users
 		err = firstusers.Add(b.Data, users...)
 	}
 	if err != nil {
@@ -128,8 +129,8 @@ func formatLogDirs(a *toolCall, b *config.Broker) error {
 	return nil
 }
 
-// checkFormatOptions refuses options that the broker's first start would ignore: only the broker's
-// settings decide how it forms a cluster.
+// checkFormatOptions rejects options that the broker would ignore at its first startup. Only the
+// broker's settings determine how it forms a cluster.
 func checkFormatOptions(a *toolCall, t config.Cluster) error {
 	expected := int(max(t.BootstrapExpect, 1))
 	switch controllers := len(config.SplitList(a.value("initial-controllers"))); {

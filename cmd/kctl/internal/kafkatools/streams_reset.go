@@ -61,7 +61,7 @@ type streamsReset struct {
 	*toolCall
 	app                 string
 	input, intermediate []string
-	topics              kadm.TopicDetails // all of the cluster
+	topics              kadm.TopicDetails // all topics in the cluster
 }
 
 func (r *streamsReset) run(ctx context.Context, l *admin.Client) (err error) {
@@ -170,7 +170,7 @@ func (r *streamsReset) planFromFile(ctx context.Context, l *admin.Client) ([]gro
 	return slices.DeleteFunc(changes, func(m groupops.OffsetChange) bool { return !slices.Contains(r.input, m.Topic) }), err
 }
 
-// removeMembers refuses a group with members, or removes them with --force.
+// removeMembers returns an error if the group has members, or removes them if --force is given.
 func (r *streamsReset) removeMembers(ctx context.Context, l *admin.Client) error {
 	groups, err := groupops.DescribeGroups(ctx, l.Ops(), []string{r.app})
 	switch {

@@ -1,4 +1,10 @@
-// Package kafkatools implements Apache Kafka's command-line tools with their flags, output and exit statuses.
+// Package kafkatools implements Apache Kafka's command-line tools with their flags, output and exit
+// statuses.
+//
+// [Find] looks up a [Tool] by name. [Tool.Execute] parses the arguments in the syntax of Kafka's
+// tools, checks the options against the tool's grammar (option_grammars.go), and runs the tool with
+// the same client and operations as kctl's own commands. A differential test compares the results
+// with recordings of the original tools.
 package kafkatools
 
 import (
@@ -22,13 +28,14 @@ import (
 	"github.com/karstlog/karst/internal/ops/operr"
 )
 
-// An Tool is one of Apache Kafka's command-line tools under its own name, with its own flags, output and exit status, so
-// that runbooks run unchanged: kctl kafka-topics --bootstrap-server ..., or a link to kctl that is named kafka-topics.sh.
+// A Tool is kctl's implementation of one of Apache Kafka's command-line tools. It has the
+// original's name, flags, output and exit status, so that runbooks work unchanged. It runs as kctl
+// kafka-topics --bootstrap-server ..., or through a link to kctl that is named kafka-topics.sh.
 type Tool struct {
 	name        string
 	usage       string
 	about       string // replaces the standard description in the help
-	errorPrefix string // how the tool begins its line about an error
+	errorPrefix string // the prefix of the error line that the tool prints to stdout
 	options     []toolOption
 	short       map[string]string // options with one dash, and their long names
 	operands    bool              // takes words that are not options: subcommands, files
@@ -47,10 +54,10 @@ type optionKind int8
 
 const (
 	switchOption      optionKind = iota // no value
-	valueOption                         // a value; repeated, the values are kept
-	optionalOption                      // a value if the next word is none of the flags
+	valueOption                         // one value; if the option is repeated, all values are kept
+	optionalOption                      // a value, unless the next word is a flag
 	listOption                          // values up to the next flag
-	unsupportedOption                   // Kafka's tool has it and this one cannot; doc is the reason
+	unsupportedOption                   // exists only in Kafka's tool; doc gives the reason
 )
 
 // allTools returns all supported tools.
@@ -117,8 +124,9 @@ func Commands(s *ui.Session) []*cli.Command {
 	return out
 }
 
-// PrependToolName handles a call through a link that is named after one of Kafka's tools: it returns the
-// arguments with that tool's name in front.
+// PrependToolName handles a call through a link that is named after one of Kafka's tools: it
+// returns the arguments with that tool's name in front. For any other program name it returns args
+// unchanged.
 func PrependToolName(argv0 string, args []string) []string {
 	name := strings.TrimSuffix(strings.TrimSuffix(filepath.Base(argv0), ".exe"), ".sh")
 	if strings.HasPrefix(name, "kafka-") {
@@ -164,12 +172,12 @@ func (a *Tool) Execute(ctx context.Context, s *ui.Session, args []string) error 
 	return &exit.Error{Status: exit.Failed, Err: err}
 }
 
-// toolError is an error in the words of Kafka's tools, which scripts look for.
+// toolError returns an error with the wording of Kafka's tools, which scripts look for.
 func toolError(format string, args ...any) error {
 	return &exit.Error{Text: fmt.Sprintf(format, args...)}
 }
 
-// kafkaText is an error in the words of Kafka's clients, with the name of their exception.
+// kafkaText formats an error as Kafka's clients do, with the name of the Java exception.
 func kafkaText(err error) string {
 	k, ok := errors.AsType[*kerr.Error](err)
 	if !ok {
@@ -182,7 +190,8 @@ func kafkaText(err error) string {
 	return exceptionName(k) + ": " + text
 }
 
-// exceptionName is what Kafka's Java client calls an error; scripts search for these names.
+// exceptionName returns the name of the Java client's exception for an error. Scripts search for
+// these names.
 func exceptionName(k *kerr.Error) string {
 	special := map[int16]string{
 		3: "UnknownTopicOrPartitionException", 17: "InvalidTopicException", 36: "TopicExistsException", 40: "InvalidConfigurationException",
@@ -213,13 +222,13 @@ type toolCall struct {
 
 	order    []string            // the names of the given options, with repeats
 	operands []string            // the words that are not options
-	action   string              // empty in a tool that does only one thing
-	flags    []cmdline.FlagValue // for the connection
+	action   string              // empty for a tool with a single action
+	flags    []cmdline.FlagValue // kctl flags for the connection
 }
 
 func (a *toolCall) has(name string) bool { return a.values[name] != nil }
 
-// value is the last value of an option, or "".
+// value returns the last value of an option, or "".
 func (a *toolCall) value(name string) string {
 	v := a.values[name]
 	if len(v) == 0 {
@@ -333,7 +342,7 @@ func (a *toolCall) open() (l *admin.Client, ctx context.Context, closeClient fun
 	return admin.Open(a.s, c)
 }
 
-// setFlag gives the call a flag of kctl's own commands.
+// setFlag sets one of kctl's native flags for the call.
 func (a *toolCall) setFlag(name, value string) {
 	a.flags = append(a.flags, cmdline.FlagValue{Name: name, Value: value})
 }

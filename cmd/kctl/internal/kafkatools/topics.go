@@ -180,9 +180,9 @@ func selectedTopics(ctx context.Context, a *toolCall, l *admin.Client, must bool
 	return topics, nil
 }
 
-// warnOfUnmatched names the elements of a list such as a,b or a|b that have selected no topic.
+// warnOfUnmatched warns of each element of a list such as a,b or a|b that matches no topic.
 func warnOfUnmatched(a *toolCall, list string, selected []kmsg.MetadataResponseTopic) {
-	if strings.ContainsAny(list, "([{") { // a separator between brackets ends no element
+	if strings.ContainsAny(list, "([{") { // a separator inside brackets does not end an element
 		return
 	}
 	for element := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' || r == '|' }) {
@@ -194,7 +194,8 @@ func warnOfUnmatched(a *toolCall, list string, selected []kmsg.MetadataResponseT
 	}
 }
 
-// topicPattern is a pattern of topics as Kafka's tools take it: commas stand for "or".
+// topicPattern compiles a topic pattern as Kafka's tools do: it must match the whole name, and a
+// comma means "or".
 func topicPattern(pattern string) (*regexp.Regexp, error) {
 	p := strings.Trim(strings.TrimSpace(pattern), `"'`)
 	p = strings.ReplaceAll(strings.ReplaceAll(p, ",", "|"), " ", "")

@@ -2,7 +2,8 @@ package kafkatools
 
 const javaShareClient = "this tool is a Java client; run it from an Apache Kafka distribution"
 
-// unsupportedTools are the rest of Kafka's bin directory, with the reason and the alternative.
+// unsupportedTools lists the remaining tools in Kafka's bin directory, each with the reason and the
+// alternative.
 var unsupportedTools = map[string]string{
 	"kafka-client-metrics":             "use `kctl config set client-metrics NAME`",
 	"kafka-console-share-consumer":     javaShareClient + ", or use `kctl share-group work`",

@@ -14,14 +14,14 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// banner is the message at a broker's start: what is running, and which commands to try next.
-// Scripts wait for "ready in" in its headline.
+// banner is the message that a broker prints at startup: what is running, and which commands to try
+// next. Scripts wait for "ready in" in its headline.
 type banner struct {
 	headline              string
 	clients               []string
 	http, cluster, gossip string // empty: not open
 	httpURL               string
-	rest, registry        string // URLs of the ports of their own; empty: not open
+	rest, registry        string // URLs of the dedicated ports; empty: not open
 	console               bool
 	partitions            int
 	next                  []string
@@ -48,7 +48,7 @@ func newBanner(n *node.Node, c *config.Broker, version, program string) banner {
 			line += " advertised as " + advertised.Addr()
 		}
 		b.clients = append(b.clients, line)
-		if len(b.clients) == 1 { // the reader's shell may have a profile or a variable for another cluster
+		if len(b.clients) == 1 { // the user's shell may have a profile or a variable for another cluster
 			bootstrap = " -b " + humanize.ShellQuote(advertised.Addr()) + " --profile -"
 		}
 		if _, secured := c.Security[advertised.Name]; secured && len(b.clients) == 1 {
@@ -105,7 +105,7 @@ func kafkaReadyLines(id int32) []string {
 	}
 }
 
-// summary is the part of the banner from which scripts take the addresses.
+// summary returns the part of the banner from which scripts parse the addresses.
 func (b banner) summary() string {
 	w := &strings.Builder{}
 	fmt.Fprintln(w, b.headline)

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// PlanImport plans an import of Kafka's data with these settings, and prints the warnings and
-// a summary. If the import would be refused, it returns the plan along with the error.
+// PlanImport plans an import of Kafka's data with these settings, and prints the warnings and a
+// summary. If the import would be rejected, it returns the plan along with the error.
 func PlanImport(s *ui.Session, loaded *configload.Loaded) (*kafkaimport.Plan, error) {
 	plan, err := importOptions(loaded).Plan()
 	if err != nil {

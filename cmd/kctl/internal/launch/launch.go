@@ -1,5 +1,7 @@
 // Package launch loads a broker's settings and runs it in this process, for `kctl serve` and for
-// Kafka's tools.
+// the Kafka-compatible tools. [LoadBroker] reads the settings. [RunBroker] handles everything that
+// concerns the process: logging, signals, memory limits, dropping root privileges, the startup
+// banner and systemd notifications.
 package launch
 
 import (
@@ -24,7 +26,7 @@ import (
 )
 
 // LoadBroker reads a broker's settings. If they have errors, it prints the warnings too, so that
-// the user can correct everything at once.
+// the user can correct everything in one pass.
 func LoadBroker(s *ui.Session, o configload.Options) (*configload.Loaded, error) {
 	if o.ReadFile == nil {
 		o.ReadFile = func(name string) ([]byte, error) { return ui.ReadFile(s.Interrupt, name) }
@@ -69,7 +71,8 @@ func PrintWarnings(s *ui.Session, warnings []configload.Warning) {
 	}
 }
 
-// RunBroker serves until ctx ends. With asKafka it also announces its start in the words of Kafka's log.
+// RunBroker runs the broker until ctx is done. With asKafka it also prints the lines that Kafka
+// logs when it has started.
 func RunBroker(ctx context.Context, s *ui.Session, loaded *configload.Loaded, asKafka bool) error {
 	ctx, stop := untilHangup(ctx)
 	defer stop()
@@ -98,7 +101,7 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *configload.Loaded, as
 		PeriodicHealthChecks: true,
 		Fatal: func(err error) {
 			if node.IsRemovedError(err) {
-				return // the node stops in order
+				return // the node shuts down cleanly
 			}
 			log.Error("broker is exiting after a fatal error", "err", err)
 			os.Exit(1) // goroutines blocked in I/O would keep the sockets open
@@ -164,7 +167,7 @@ func untilHangup(ctx context.Context) (_ context.Context, stop func()) {
 	go func() {
 		select {
 		case <-hangup:
-			signal.Ignore(syscall.SIGPIPE) // a reader of the log, such as tee, has ended too
+			signal.Ignore(syscall.SIGPIPE) // a process that reads the log, such as tee, has exited too
 			cancel()
 		case <-ctx.Done():
 		}
@@ -187,7 +190,7 @@ func explainStartError(err error, loaded *configload.Loaded) error {
 	return err
 }
 
-// permissionAdvice says what to do about a file that the broker may not access. The advice gives
+// permissionAdvice returns the advice for a file that the broker may not access. The advice gives
 // numeric user ids, because a container has no names for its users and a bind mount keeps the
 // host's owner.
 func permissionAdvice(compatImage bool) string {
@@ -199,7 +202,8 @@ func permissionAdvice(compatImage bool) string {
 		"files with `chown -R %[1]d:%d PATH` (for a bind mount, run this on the host)", os.Geteuid(), os.Getegid())
 }
 
-// newLogger writes text for people and JSON for machines. The level may be changed at any time.
+// newLogger returns a logger in text or JSON format; by default, text is used on a terminal. The
+// level may be changed at any time.
 func newLogger(s *ui.Session, l *configload.Loaded) (*slog.Logger, *slog.LevelVar) {
 	level := &slog.LevelVar{}
 	_ = level.UnmarshalText([]byte(l.Broker.Process.LogLevel)) // checked when it was loaded

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/node/configload"
 )
 
-// What the broker logs, and how it is written, is as karst.log.level and karst.log.format say.
+// karst.log.level and karst.log.format determine what the broker logs, and in which format.
 func TestLoggerHonoursLevelAndFormat(t *testing.T) {
 	for _, x := range []struct {
 		level, format string

@@ -18,7 +18,8 @@ const (
 	imageGID = 0
 )
 
-// dropRoot gives the broker's directories to the image's user and becomes that user. It does nothing unless it runs as root.
+// dropRoot makes the image's user the owner of the broker's directories, and switches to that user.
+// It does nothing unless the process runs as root.
 func dropRoot(dirs []string) error {
 	if os.Geteuid() != 0 {
 		return nil
@@ -38,8 +39,9 @@ func dropRoot(dirs []string) error {
 // maxLinks is Linux's limit of symbolic links in one path.
 const maxLinks = 40
 
-// resolveRootOwnedLinks returns a path without its symbolic links. They must belong to root: the broker's user can write to
-// the volume, and could point a link at any directory. The end of the path need not exist.
+// resolveRootOwnedLinks resolves the symbolic links in a path. The links must belong to root,
+// because the broker's user can write to the volume and could point a link at any directory. The
+// last elements of the path need not exist.
 func resolveRootOwnedLinks(path string) (string, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -73,9 +75,9 @@ func resolveRootOwnedLinks(path string) (string, error) {
 	return resolved, nil
 }
 
-// chownTree gives a directory and its contents to the image's user. In the path to the directory it
-// follows only symbolic links that root owns, and inside the directory it follows none. Links keep
-// their owner.
+// chownTree makes the image's user the owner of a directory and its contents. In the path to the
+// directory it follows only symbolic links that root owns, and inside the directory it follows
+// none. Links keep their owner.
 func chownTree(dir string) error {
 	dir, err := resolveRootOwnedLinks(dir)
 	if err != nil {
@@ -85,7 +87,7 @@ func chownTree(dir string) error {
 		return err
 	}
 	for parent := filepath.Dir(dir); parent != filepath.Dir(parent); parent = filepath.Dir(parent) {
-		// The root of a volume may be closed to everybody but its owner.
+		// The root directory of a volume may be accessible only to its owner.
 		if info, err := os.Stat(parent); err == nil && info.Mode()&0o005 != 0o005 {
 			if err := os.Chown(parent, imageUID, imageGID); err != nil {
 				return err
@@ -108,7 +110,8 @@ func chownTree(dir string) error {
 	})
 }
 
-// DetachedProcAttr returns the process attributes that let a child process outlive the terminal.
+// DetachedProcAttr returns the process attributes that keep a child process running after the
+// terminal is closed.
 func DetachedProcAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }
 
 // HoldLock locks a file until it is closed or the process ends.

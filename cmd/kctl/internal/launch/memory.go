@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/util/memory"
 )
 
-// tuneMemory sets Go's memory limit, a little below the one for the process. The default is 60% of the cgroup's limit,
-// which also counts the page cache.
+// tuneMemory sets the Go runtime's memory limit slightly below the limit for the process. The
+// default is 60% of the cgroup's limit, because the cgroup also counts the page cache.
 func tuneMemory(limit int64) {
 	if os.Getenv("GOMEMLIMIT") != "" && limit == 0 {
 		return
@@ -27,7 +27,8 @@ func tuneMemory(limit int64) {
 const (
 	// releaseAfter is how long no garbage collection must have run before memory is released.
 	releaseAfter = 5 * time.Second
-	// minHeapGrowth is the growth of the live heap that makes a release worth its two collections.
+	// minHeapGrowth is the growth of the live heap that justifies the two garbage collections which
+	// releasing memory costs.
 	minHeapGrowth = 8 << 20
 )
 

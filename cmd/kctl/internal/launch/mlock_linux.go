@@ -10,11 +10,11 @@ import (
 
 // mlockExecutable locks the executable in memory.
 //
-// A broker streams far more through the page cache than fits, so the kernel evicts its code too.
-// Reading such a page back waits behind all writes of a busy disk. Unlike a system call, that wait
-// keeps its Go processor and holds up the next garbage collection, and so the whole process. A
-// member of a cluster can be fenced for that. MLOCK_ONFAULT would take less memory, but the kernel
-// still evicts a large folio of which only a part is mapped.
+// A broker streams far more data through the page cache than fits, so the kernel also evicts the
+// broker's code. Reading such a page back has to wait behind all writes on a busy disk. Unlike a
+// system call, that page fault keeps its Go processor, which blocks the next garbage collection and
+// therefore the whole process. A broker in a cluster can be fenced as a result. MLOCK_ONFAULT would
+// use less memory, but the kernel still evicts a large folio of which only a part is mapped.
 //
 // It fails unless RLIMIT_MEMLOCK covers the executable, or the process has CAP_IPC_LOCK.
 func mlockExecutable() error {

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// panel is a chart, or a single number if it has no legend. In its query, JOB and RANGE stand for Grafana's variables.
+// panel is a Grafana chart, or a single number if it has no legend. In its query, JOB and RANGE are
+// placeholders for Grafana variables.
 type panel struct{ title, unit, legend, query string }
 
 var panels = []panel{
@@ -58,7 +59,8 @@ func writeDashboard(w io.Writer) error {
 		if p.legend == "" {
 			kind, size = "stat", 4
 		}
-		// With a range query, a single figure that has become unknown would show its last value.
+		// A single number uses an instant query. With a range query, it would keep showing its last
+		// value after the metric became unknown.
 		target := object{"refId": "A", "expr": variables.Replace(p.query), "legendFormat": p.legend}
 		target["instant"] = kind == "stat"
 		list = append(list, object{

@@ -1,4 +1,5 @@
-// Package metricscmd implements `kctl metrics`: files for Prometheus and Grafana.
+// Package metricscmd implements `kctl metrics`, which prints the Prometheus rules and the Grafana
+// dashboard for Karst.
 package metricscmd
 
 import (

@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// change is one command that changes a mirror.
+// change is a request that changes a mirror, with the client that sends it.
 type change struct {
 	mirrorops.Client
 	q kctlmsg.ChangeMirrorRequest
@@ -35,7 +35,8 @@ func changeAction[T any](action kctlmsg.MirrorAction, do func(*ui.Session, *cli.
 		topics, _ := topicPatterns(c) // open has checked them
 		rows, err := do(s, c, change{m, kctlmsg.ChangeMirrorRequest{Name: name, Action: action, Topics: topics}})
 		if status, _ := exit.Classify(err); status == exit.Usage && len(topics) > 0 {
-			// The brokers have one error code for all faults of a request.
+			// The brokers use one error code for every kind of invalid request, so check whether
+			// the cause is a pattern that matches no topic.
 			ctx, cancel := context.WithTimeout(c.Context, m.Timeout)
 			defer cancel()
 			if found, unknown := m.Status(ctx, name, false); unknown == nil {
@@ -60,7 +61,7 @@ func (ch change) run(s *ui.Session, c *cli.Context, planned ops.Change) (status 
 // topicChange is what a command did to one topic.
 type topicChange struct {
 	topic, action, status string
-	missing               []kctlmsg.MissingItem // of a cut-over
+	missing               []kctlmsg.MissingItem // only for a cutover
 }
 
 func topicChangeColumns() []output.Column[topicChange] {

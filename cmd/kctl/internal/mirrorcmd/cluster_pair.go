@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// clusterPair holds a mirror's settings and the clients of its two clusters, for commands that
-// read the source as well as the copy.
+// clusterPair holds a mirror's settings and the clients for its source and destination clusters,
+// for commands that read both.
 type clusterPair struct {
 	rawlog.Clusters
 	status      kctlmsg.Mirror // with only the topics of --topics
@@ -25,8 +25,8 @@ type clusterPair struct {
 	topicFilter mirror.Filter // --topics
 }
 
-// withDestinationCluster connects to the cluster that has the copy, and runs do. The source is not
-// connected yet.
+// withDestinationCluster connects to the destination cluster, loads the mirror and runs do. The
+// source is not connected yet.
 func withDestinationCluster[T any](do func(*ui.Session, *cli.Context, *clusterPair) ([]T, error),
 ) func(*ui.Session, *cli.Context) ([]T, error) {
 	return func(s *ui.Session, c *cli.Context) ([]T, error) {
@@ -53,7 +53,7 @@ func withDestinationCluster[T any](do func(*ui.Session, *cli.Context, *clusterPa
 		if err := requireTopics(b.status, patterns); err != nil {
 			return nil, err
 		}
-		b.topicFilter, _ = mirror.NewFilter(patterns...) // likewise
+		b.topicFilter, _ = mirror.NewFilter(patterns...) // open has checked them
 		b.status.Topics = slices.DeleteFunc(b.status.Topics, func(t kctlmsg.MirrorTopic) bool {
 			return !b.topicFilter.Match(t.Name)
 		})

@@ -24,7 +24,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// filterFlags are the short forms of the most used settings.
+// filterFlags are shorthand flags for the most common mirror settings.
 var filterFlags = []struct{ flag, setting, usage string }{
 	{"topics", mirror.TopicsInclude, "mirror the topics whose full name matches one of these comma-separated " +
 		"`PATTERNS` (default: all)"},

@@ -151,8 +151,8 @@ func runFailback(s *ui.Session, c *cli.Context, b *clusterPair) (rows []failback
 	return rows, err
 }
 
-// warnOfChanges lists the settings, offsets, finished jobs, ACLs and quotas in which the source
-// differs from this cluster, and will still differ after the way back.
+// warnOfChanges lists the settings, group offsets, share group progress, ACLs and quotas in which
+// the source differs from this cluster, and will still differ after the failback.
 func warnOfChanges(ctx context.Context, s *ui.Session, b *clusterPair, topics []kctlmsg.MirrorTopic) {
 	comparison := b.comparison()
 	comparison.Mirror.Topics = topics
@@ -169,8 +169,9 @@ func warnOfChanges(ctx context.Context, s *ui.Session, b *clusterPair, topics []
 	}
 }
 
-// warnOfRemovedRecords says what becomes of the records that were removed here since the cut-over.
-// It never trims the source, which may have the last copy.
+// warnOfRemovedRecords reports how the failback treats records that were deleted or compacted in
+// this cluster since the cutover. The failback never trims the source, which may have the last copy
+// of those records.
 func warnOfRemovedRecords(s *ui.Session, rows []failback.Row, dryRun bool) {
 	var topics []string
 	starts, tombstones := map[string][]string{}, 0
@@ -193,8 +194,8 @@ func warnOfRemovedRecords(s *ui.Session, rows []failback.Row, dryRun bool) {
 	}
 }
 
-// failbackTopics returns the topics on which `kctl mirror back` must work. It tells the user why it
-// skips the others.
+// failbackTopics returns the topics that `kctl mirror back` must process, and reports why it skips
+// the others.
 func failbackTopics(s *ui.Session, m kctlmsg.Mirror, cancel bool) (topics []kctlmsg.MirrorTopic, err error) {
 	for _, t := range m.Topics {
 		switch {

@@ -21,7 +21,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A failover and a recovery can lose records. Both show what is lost and ask before they act.
+// A failover and a recovery can lose records. Both commands show what will be lost and ask for
+// confirmation.
 
 // loss describes the records that one partition loses in a failover or a recovery.
 type loss struct {

@@ -66,8 +66,8 @@ type progress struct {
 	BytesPerSecond   float64          `json:"bytes_per_second"`
 	LeftMs           *int64           `json:"left_ms"`
 	Unchecked        int              `json:"unchecked_partitions,omitempty"`
-	ended            bool             // nothing is copied any more, so there is no lag
-	last             *kctlmsg.LastLag // set while the source does not answer
+	ended            bool             // mirroring has ended, so there is no lag
+	last             *kctlmsg.LastLag // set while the source does not respond
 	copied           float64          // see mirror.PercentCopied
 	obstacles        []mirror.Obstacle
 }
@@ -102,7 +102,7 @@ func (p progress) lag() string {
 
 func (p progress) rate() string { return units.FormatSize(int64(p.BytesPerSecond)) + "/s" }
 
-// line says in one line how far the copy is.
+// line describes the progress in one line.
 func (p progress) line() string {
 	switch {
 	case p.ended:

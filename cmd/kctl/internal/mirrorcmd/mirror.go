@@ -1,4 +1,7 @@
-// Package mirrorcmd implements `kctl mirror`.
+// Package mirrorcmd implements `kctl mirror`, which creates mirrors, shows their progress, and ends
+// them with a cutover or failover. Most commands send requests to the destination cluster, whose
+// brokers do the mirroring. The verify and back commands also connect to the source cluster
+// directly. Package mirrorconfig parses the source's settings.
 package mirrorcmd
 
 import (
@@ -43,7 +46,7 @@ func mirrorName(c *cli.Context) (string, error) {
 	return c.Args().First(), nil
 }
 
-// open connects to the cluster that has the mirror which the command names.
+// open connects to the destination cluster, and returns the mirror name from the command line.
 func open(s *ui.Session, c *cli.Context) (name string, m mirrorops.Client, closeClient func(), err error) {
 	if name, err = mirrorName(c); err != nil {
 		return "", m, nil, err

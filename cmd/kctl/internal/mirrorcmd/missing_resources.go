@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// missingColumn is the key with what clients will miss here. Tables have lines instead.
+// missingColumn returns the column that lists the resources that clients need but that are missing
+// from the destination cluster. The table format prints them as separate lines instead.
 func missingColumn[T any](of func(T) []kctlmsg.MissingItem) output.Column[T] {
 	return output.Column[T]{
 		Key: "missing", Head: "-", Value: func(row T) any { return output.EmptyIfNil(of(row)) },
@@ -29,17 +30,19 @@ func missingLines(missing []kctlmsg.MissingItem) (lines []string) {
 	return lines
 }
 
-// isListed reports whether a note repeats an entry of the list.
+// isListed reports whether a note repeats an entry in missing.
 func isListed(missing []kctlmsg.MissingItem, note string) bool {
 	return slices.ContainsFunc(missing, func(m kctlmsg.MissingItem) bool { return strings.HasPrefix(note, m.Text) })
 }
 
-// otherOmissions returns the notes about what a mirror does not copy, except those in the list.
+// otherOmissions returns the notes about what a mirror does not copy, except those that repeat an
+// entry in missing.
 func otherOmissions(x kctlmsg.MirrorMetadata, missing []kctlmsg.MissingItem) []mirrorops.Note {
 	return slices.DeleteFunc(mirrorops.Omissions(x), func(n mirrorops.Note) bool { return isListed(missing, n.Text) })
 }
 
-// withMissing gives each entry to the row of its first topic, or else to the first row.
+// withMissing attaches each missing resource to the row of its first topic, or else to the first
+// row.
 func withMissing(rows []topicChange, missing []kctlmsg.MissingItem) []topicChange {
 	if len(rows) == 0 {
 		return nil
@@ -51,8 +54,9 @@ func withMissing(rows []topicChange, missing []kctlmsg.MissingItem) []topicChang
 	return rows
 }
 
-// stillMissing returns the list of a cut-over's request without what the cut-over has waited for.
-// accepted says that it has not waited for finished jobs.
+// stillMissing returns the resources that were missing when the cutover was requested, except those
+// that the cutover has since waited for. If accepted is set, the user accepted redeliveries, so the
+// cutover did not wait for share group progress.
 func stillMissing(ended mirrorops.EndResult, accepted bool) []kctlmsg.MissingItem {
 	return slices.DeleteFunc(ended.Missing, func(m kctlmsg.MissingItem) bool {
 		return m.BlocksCutover && (m.Kind != kctlmsg.MissingJobs || !accepted)

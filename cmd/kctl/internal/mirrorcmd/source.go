@@ -18,8 +18,8 @@ import (
 	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
-// sourceFlags say how to reach the source. The usual connection flags name the cluster with the
-// copy.
+// sourceFlags returns the flags that describe the connection to the source cluster. The usual
+// connection flags refer to the destination cluster.
 func sourceFlags() []cli.Flag {
 	const source = "Source"
 	return []cli.Flag{
@@ -42,8 +42,8 @@ func sourceFlags() []cli.Flag {
 	}
 }
 
-// sourceInput merges the settings that the flags give for the source cluster. In order of rising
-// precedence, they come from the file, the profile, -c and --from.
+// sourceInput merges the settings that the flags specify for the source cluster. In order of
+// increasing precedence, they come from the file, the profile, -c and --from.
 func sourceInput(s *ui.Session, c *cli.Context) (g mirrorconfig.Input, err error) {
 	g = mirrorconfig.New()
 	if file := c.String("mirror-config"); file != "" {
@@ -71,7 +71,7 @@ func sourceInput(s *ui.Session, c *cli.Context) (g mirrorconfig.Input, err error
 func openSource(s *ui.Session, c *cli.Context, stored map[string]string) (_ ops.Client, closeClient func(), _ error) {
 	source := ops.Client{Now: s.Now, Warn: s.Warn}
 	g, err := sourceInput(s, c)
-	if err == nil { // whoever chooses the cluster also chooses the source's stored address
+	if err == nil { // the destination supplies the source's stored address
 		err = g.BindDestination(s, c)
 	}
 	if err != nil {

@@ -26,11 +26,11 @@ import (
 
 const watchInterval = 2 * time.Second
 
-// status is a mirror at one moment.
+// status is a mirror's status at one point in time.
 type status struct {
 	kctlmsg.Mirror
 	at         time.Time
-	partitions bool // the user has asked for them
+	partitions bool // --partitions is set
 }
 
 func (m status) progress() progress { return mirrorProgress(m.Mirror) }
@@ -290,9 +290,9 @@ func awaitCatchUp(s *ui.Session, c *cli.Context, m mirrorops.Client, name string
 	return err
 }
 
-// watchStatus prints a mirror's status again and again. As a table, the whole status comes once,
-// followed by lines of progress and new notes. The other formats repeat the whole status.
-// After the first status, a cluster that stops answering causes only a warning.
+// watchStatus prints a mirror's status repeatedly. The table format prints the full status once,
+// followed by progress lines and new notes. The other formats repeat the full status. After the
+// first status, a cluster that stops responding causes only a warning.
 func watchStatus(s *ui.Session, c *cli.Context, poll func() (*status, error)) error {
 	p, err := output.NewPrinter(s, c)
 	if err != nil {
@@ -327,8 +327,8 @@ func watchStatus(s *ui.Session, c *cli.Context, poll func() (*status, error)) er
 	}
 }
 
-// newNotes returns the notes that are in the list now but not in the list before. Notes count as
-// equal if their kind, topic and group are, even if the figures in their texts have changed.
+// newNotes returns the notes that are in now but not in before. Notes are equal if they have the
+// same kind, topic and group, even if the numbers in their texts have changed.
 func newNotes(before, now []mirrorops.Note) []mirrorops.Note {
 	seen := map[[3]string]bool{}
 	for _, n := range before {

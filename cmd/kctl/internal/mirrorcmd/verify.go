@@ -123,12 +123,12 @@ func verifyMirror(s *ui.Session, c *cli.Context, b *clusterPair) ([]verify.Row, 
 	return slices.DeleteFunc(rows, hasNothingToReport), err
 }
 
-// verifySummary sums up the rows of a verification.
+// verifySummary holds the totals of a verification's rows.
 type verifySummary struct {
 	records    int64
 	partitions map[verify.Outcome]int
 	all        int                                 // partitions
-	subjects   map[verify.Outcome][]verify.Subject // those other than records, each under its gravest verdict
+	subjects   map[verify.Outcome][]verify.Subject // other than records, each under its worst outcome
 }
 
 func summarizeRows(rows []verify.Row) verifySummary {
@@ -153,14 +153,16 @@ func summarizeRows(rows []verify.Row) verifySummary {
 	return t
 }
 
-// hasMissingOffsets reports whether a row forbids calling the offsets of groups equal.
+// hasMissingOffsets reports whether a row lists missing group offsets or share group progress, in
+// which case group offsets must not be reported as equal.
 func hasMissingOffsets(r verify.Row) bool {
 	return slices.ContainsFunc(r.Missing, func(m kctlmsg.MissingItem) bool {
 		return m.Kind == kctlmsg.MissingGroups || m.Kind == kctlmsg.MissingJobs
 	})
 }
 
-// describe lists the subjects with a verdict, after the text about its partitions if there are any.
+// describe lists the subjects that have the given outcome. If any partition has that outcome, the
+// list begins with the text in partitions.
 func (t verifySummary) describe(outcome verify.Outcome, partitions string) string {
 	var names []string
 	if t.partitions[outcome] > 0 && partitions != "" {
@@ -172,7 +174,8 @@ func (t verifySummary) describe(outcome verify.Outcome, partitions string) strin
 	return strings.Join(names, ", ")
 }
 
-// summarizeVerification says what was compared, or returns why the copy cannot be called equal.
+// summarizeVerification prints what was compared, or returns an error if the clusters differ or
+// could not be fully compared.
 func summarizeVerification(s *ui.Session, name string, rows []verify.Row) error {
 	t := summarizeRows(rows)
 	if unknown := t.describe(verify.Unknown, ""); unknown != "" {

@@ -1,6 +1,7 @@
-// Package mirrorconfig turns what a user gives for a mirror into the settings that a broker takes:
-// client properties, a file of MirrorMaker 2, or a profile. Key stores, files and variables are
-// read here, since a broker opens no path from a request.
+// Package mirrorconfig converts a user's mirror configuration into the settings that a broker
+// accepts. The input can be client properties, a MirrorMaker 2 file, a kctl profile or command-line
+// flags, and is collected in an [Input]. Keystores, files and environment variables are resolved
+// here, because a broker never opens a path that a request names.
 package mirrorconfig
 
 import (
@@ -28,21 +29,21 @@ var filterNames = []string{
 	mirror.ACLsInclude, mirror.ACLsExclude, mirror.PropertiesExclude,
 }
 
-// Input holds the settings that a user has given for a mirror. The files and environment variables
-// that they refer to are not read yet.
+// Input holds the settings that a user has specified for a mirror. The files and environment
+// variables that they refer to have not been read yet.
 type Input struct {
 	Connection map[string]string // client properties
 	Filters    map[string]string
-	// ConnectionComplete says that Connection comes from a file or a profile and is thus complete: a stored
-	// connection setting that it lacks is to be removed.
+	// ConnectionComplete is set if Connection comes from a file or a profile. Any stored connection
+	// setting that is missing from Connection must then be removed.
 	ConnectionComplete bool
-	// MirrorMaker says that the settings come from a MirrorMaker 2 file. Target is that file's
-	// address of the target cluster, if it has one.
+	// MirrorMaker is set if the settings come from a MirrorMaker 2 file. Target is the address of
+	// the target cluster in that file, if it has one.
 	MirrorMaker bool
 	Target      string
 
 	origins     map[string][]ui.Origin // of the values in Connection
-	projectFile admin.UntrustedFile    // has chosen the source, or the cluster that gets the settings
+	projectFile admin.UntrustedFile    // the project file that chose the source or destination
 }
 
 // New returns an empty Input.
@@ -50,7 +51,8 @@ func New() Input {
 	return Input{Connection: map[string]string{}, Filters: map[string]string{}, origins: map[string][]ui.Origin{}}
 }
 
-// ReadFile reads the file of --mirror-config. The mirror's name chooses among MirrorMaker's flows.
+// ReadFile reads the file that --mirror-config names. If it is a MirrorMaker file with several
+// replication flows, the mirror's name selects one.
 func ReadFile(s *ui.Session, file, mirrorName string) (Input, error) {
 	text, err := s.ReadText(file)
 	if err != nil {
@@ -107,8 +109,8 @@ func parse(s *ui.Session, file, text, mirrorName string) (Input, error) {
 		}
 	}
 	if g.MirrorMaker && !mirror.NarrowsAccess(g.Filters) && g.Filters[mirror.ACLsInclude] == "" {
-		// MirrorMaker never copies the ACLs of the cluster or of a wildcard. This filter selects
-		// the same topics as none, and keeps the mirror from copying those ACLs.
+		// MirrorMaker never copies cluster ACLs or wildcard ACLs. This filter selects the same
+		// topics as the default, but prevents the mirror from copying those ACLs.
 		g.Filters[mirror.TopicsExclude] = "__.*," + metadata.OffsetsTopic
 	}
 	var unused []string
@@ -127,7 +129,7 @@ func parse(s *ui.Session, file, text, mirrorName string) (Input, error) {
 }
 
 // filterValue returns a filter's patterns from a line of a properties file, with its references
-// resolved. It refuses a value into which a secret, a comment or quotes have slipped, since they
+// resolved. It rejects a value that accidentally includes a secret, a comment or quotes, since they
 // would become part of a pattern.
 func filterValue(l properties.Property, r configprovider.Resolver, warn func(string, ...any)) (string, error) {
 	resolved, err := r.Resolve(l.Value)
@@ -160,7 +162,8 @@ func warnOfNoEffect(warn func(string, ...any), names []string) {
 	}
 }
 
-// parseProperties parses a properties file, or a connector as Kafka Connect keeps it.
+// parseProperties parses a properties file, or a connector configuration in Kafka Connect's JSON
+// format.
 func parseProperties(text string) ([]properties.Property, error) {
 	switch {
 	case strings.HasPrefix(strings.TrimSpace(text), "{"):
@@ -171,7 +174,8 @@ func parseProperties(text string) ([]properties.Property, error) {
 	return admin.ParseClientLines(text)
 }
 
-// parseConnectorJSON reads the JSON of Connect's REST API: the settings alone, or in the member config.
+// parseConnectorJSON parses the JSON of Kafka Connect's REST API. The settings are either at the
+// top level or in the "config" object.
 func parseConnectorJSON(text string) (lines []properties.Property, _ error) {
 	var connector struct{ Config json.RawMessage }
 	settings := []byte(text)

@@ -20,7 +20,7 @@ func TestFileFiltersNeverSelectMoreThanWritten(t *testing.T) {
 	inLists := func(key string) string { return "${file:" + filepath.ToSlash(lists) + ":" + key + "}" }
 	for _, tt := range []struct {
 		text        string
-		has         string // a setting, as NAME=VALUE; "": the file is refused
+		has         string // a setting, as NAME=VALUE; empty if the file is rejected
 		wantMessage string
 	}{
 		{sameNames + "old->new.topics =", "", "topics.include is empty"},

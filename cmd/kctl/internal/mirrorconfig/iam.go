@@ -8,8 +8,9 @@ import (
 	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
-// resolveAWSProfile replaces the name of an AWS profile by its access key, since a broker reads no
-// files for a user. It refuses a temporary key, with which the mirror would stop within hours.
+// resolveAWSProfile replaces the name of an AWS profile with its access key, since a broker does
+// not read files on a user's behalf. It rejects a temporary key, with which the mirror would stop
+// within hours.
 func (g Input) resolveAWSProfile(s *ui.Session, plain clientauth.Settings) error {
 	profile := plain[clientauth.AWSProfile]
 	if profile == "" {
@@ -39,7 +40,8 @@ func (g Input) resolveAWSProfile(s *ui.Session, plain clientauth.Settings) error
 	return nil
 }
 
-// CheckAWSKeysAllowed returns an error unless kctl itself may make this login at the source.
+// CheckAWSKeysAllowed returns an error unless kctl itself may use the AWS keys that plain refers to
+// when it authenticates to the source.
 func (g Input) CheckAWSKeysAllowed(plain clientauth.Settings) error {
 	return g.projectFile.CheckAWSKeys(plain)
 }

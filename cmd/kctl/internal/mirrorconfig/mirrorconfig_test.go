@@ -63,7 +63,7 @@ func TestFileSettingsAreAppliedOrReported(t *testing.T) {
 	const authSettings = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=u\n"
 	for _, tt := range []struct {
 		name, text  string
-		has         string // a setting, as NAME=VALUE; "": the file is refused
+		has         string // a setting, as NAME=VALUE; empty if the file is rejected
 		wantMessage string
 	}{
 		{"variable", client + authSettings + "sasl.password=${env:PW}", "sasl.password=canary", ""},

@@ -14,10 +14,10 @@ import (
 	"github.com/karstlog/karst/internal/util/properties"
 )
 
-// A file of MirrorMaker 2 describes several clusters and the flows between them, and a setting can
-// stand at several levels. A mirror is one flow, so the file is reduced to the settings that apply
-// to that flow. What would give other topics or records than under MirrorMaker is refused or
-// reported.
+// A MirrorMaker 2 file describes several clusters and the replication flows between them, and a
+// setting can be defined at several levels. A mirror is a single flow, so the file is reduced to
+// the settings that apply to that flow. Any setting with which the mirror would produce different
+// topics or records than MirrorMaker is rejected or reported.
 
 // mirrorMakerNames pairs the names of MirrorMaker's filter settings with a mirror's names for them.
 // MirrorMaker's deprecated names come first, so that its current names win.
@@ -39,7 +39,8 @@ type flow struct{ source, target string }
 
 func (f flow) String() string { return f.source + "->" + f.target }
 
-// mirrorMaker is a file of connect-mirror-maker.sh, or of its connector in Kafka Connect.
+// mirrorMaker is a parsed configuration of connect-mirror-maker.sh, or of a MirrorMaker connector
+// in Kafka Connect.
 type mirrorMaker struct {
 	lines map[string]properties.Property // by name; the last line of a name wins
 	used  map[string]bool
@@ -113,7 +114,8 @@ func (m *mirrorMaker) settingEquals(f flow, name, value string) bool {
 	return ok && strings.EqualFold(l.Value, value)
 }
 
-// chooseFlow takes the only enabled flow, or the one whose source has the mirror's name.
+// chooseFlow selects the only enabled flow, or else the flow whose source alias is the mirror's
+// name.
 func (m *mirrorMaker) chooseFlow(mirrorName string) error {
 	if _, ok := m.lines["clusters"]; !ok {
 		if m.value("source.cluster.bootstrap.servers") == "" {
@@ -157,7 +159,7 @@ func (m *mirrorMaker) chooseFlow(mirrorName string) error {
 	return nil
 }
 
-// checkRecordsAndNames refuses MirrorMaker settings that transform records or rename topics.
+// checkRecordsAndNames rejects MirrorMaker settings that transform records or rename topics.
 func (m *mirrorMaker) checkRecordsAndNames() error {
 	for _, name := range []string{"transforms", "topic.filter.class", "group.filter.class"} {
 		if l, _ := m.setting(m.flow, name); l.Value != "" && !strings.Contains(l.Value, ".mirror.Default") {
@@ -243,7 +245,7 @@ func (m *mirrorMaker) filters() ([]properties.Property, error) {
 	return lines, nil
 }
 
-// reportUnused names the settings of the flow and of its source that were not used.
+// reportUnused warns about the settings of the flow and of its source that have no effect.
 func (m *mirrorMaker) reportUnused() {
 	var rest []string
 	for name := range m.lines {

@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
-// Set takes one KEY=VALUE of the command line.
+// Set applies one KEY=VALUE pair from the command line.
 func (g *Input) Set(s *ui.Session, pair string) error {
 	key, value, ok := strings.Cut(pair, "=")
 	name := admin.PropertyName(strings.TrimSpace(key))
@@ -43,8 +43,8 @@ func (g *Input) Set(s *ui.Session, pair string) error {
 	return nil
 }
 
-// SetFilter takes a filter of the command line. An exclusion adds to the one that is given already,
-// so that no option lets in what a file keeps out. Any other filter replaces the earlier one.
+// SetFilter applies a filter from the command line. An exclusion is added to the existing one, so
+// that a flag cannot include what a file excludes. Any other filter replaces the existing one.
 func (g *Input) SetFilter(name, patterns string) {
 	if earlier := g.Filters[name]; mirror.IsExclusion(name) && earlier != "" {
 		patterns = strings.TrimSuffix(earlier+","+patterns, ",")
@@ -57,7 +57,7 @@ func settingNames() []string {
 	return append(connection, filterNames...)
 }
 
-// UseProfile takes the connection from a profile of kctl.
+// UseProfile takes the connection settings from a kctl profile.
 func (g *Input) UseProfile(s *ui.Session, name string) error {
 	p, err := admin.FindProfile(s, name)
 	if err != nil {
@@ -72,7 +72,9 @@ func (g *Input) UseProfile(s *ui.Session, name string) error {
 	return nil
 }
 
-// BindDestination says that the settings, with their secrets, go to the cluster that a command connects to.
+// BindDestination records that the settings, including their secrets, will be sent to the cluster
+// that the command connects to. If an untrusted project file chose that cluster, only the secrets
+// that such a file may use are resolved.
 func (g *Input) BindDestination(s *ui.Session, c *cli.Context) error {
 	found, err := admin.UntrustedFileInUse(s, c)
 	g.projectFile = cmp.Or(g.projectFile, found)
@@ -95,8 +97,8 @@ func (g Input) Settings(s *ui.Session) (map[string]string, error) {
 	return settings, err
 }
 
-// Changes returns what must be sent to change the stored settings. An empty value removes a
-// setting of the connection.
+// Changes returns the settings to send in order to update the stored ones. An empty value removes a
+// connection setting.
 func (g Input) Changes(s *ui.Session, stored map[string]string) (map[string]string, error) {
 	_, err := mirror.ParseSettings(g.Filters)
 	if err := cmp.Or(mirror.CheckFilterChanges(stored, g.Filters), err); err != nil {
@@ -122,8 +124,8 @@ func (g Input) Changes(s *ui.Session, stored map[string]string) (map[string]stri
 	return changes, nil
 }
 
-// supersededBy lists the client properties that are alternatives to a stored setting. The stored
-// setting would take precedence over them if it were kept.
+// supersededBy lists, for a stored setting, the client properties that are alternatives to it. If
+// the user specifies one of them, the stored setting must be dropped, or it would take precedence.
 var supersededBy = map[string][]string{
 	clientauth.TrustedCAs: {"ssl.ca.location", "ssl.truststore.location"},
 	clientauth.Chain:      {"ssl.certificate.location", "ssl.keystore.location"},
@@ -131,9 +133,9 @@ var supersededBy = map[string][]string{
 	clientauth.ClientID:   {"sasl.jaas.config"},
 }
 
-// ConnectionSettings returns the settings for connecting to the source: those that the user has given, completed
-// by the mirror's stored settings. Brokers hide the stored secrets, so the user must give those
-// again.
+// ConnectionSettings returns the settings for connecting to the source: those that the user has
+// specified, completed by the mirror's stored settings. Brokers hide the stored secrets, so the
+// user must specify those again.
 func (g Input) ConnectionSettings(s *ui.Session, stored map[string]string) (clientauth.Settings, error) {
 	isGiven := func(name string) bool { return g.Connection[name] != "" }
 	kept, hidden := map[string]string{}, []string(nil)
@@ -155,7 +157,7 @@ func (g Input) ConnectionSettings(s *ui.Session, stored map[string]string) (clie
 	if err != nil {
 		return nil, err
 	}
-	if plain[clientauth.Mechanism] == "OAUTHBEARER" { // extensions and the issuer's TLS come only from JAAS or from here
+	if plain[clientauth.Mechanism] == "OAUTHBEARER" { // keep the stored OAuth extensions and issuer TLS settings
 		for name, value := range kept {
 			_, given := g.Connection[name]
 			if strings.HasPrefix(name, clientauth.OAuthPrefix) && plain[name] == "" && !given {
@@ -171,7 +173,7 @@ func (g Input) ConnectionSettings(s *ui.Session, stored map[string]string) (clie
 	return plain, nil
 }
 
-// affectsAuthentication reports whether a property can supply a secret, or do away with the need for one.
+// affectsAuthentication reports whether a property can supply a secret, or remove the need for one.
 func affectsAuthentication(name string) bool {
 	return clientauth.IsSecret(name) || slices.Contains([]string{
 		clientauth.Protocol, "sasl.jaas.config", "ssl.key.location", "ssl.keystore.location",

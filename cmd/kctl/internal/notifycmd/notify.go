@@ -1,4 +1,5 @@
-// Package notifycmd is `kctl notify`.
+// Package notifycmd implements `kctl notify`, which tests the alert webhook and silences accepted
+// findings.
 package notifycmd
 
 import (
@@ -45,7 +46,7 @@ func columns() []output.Column[ops.TestMessage] {
 }
 
 func sendTest(s *ui.Session, c *cli.Context) ([]ops.TestMessage, error) {
-	if c.Args().Present() { // it may be the address, which is a secret
+	if c.Args().Present() { // not echoed: it may be the secret webhook URL
 		return nil, exit.Usagef("notify test accepts no arguments; each broker sends only to its configured karst.notify.url")
 	}
 	l, err := admin.Connect(s, c)

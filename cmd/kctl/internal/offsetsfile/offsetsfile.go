@@ -1,4 +1,5 @@
-// Package offsetsfile reads files of saved group offsets.
+// Package offsetsfile reads files of saved group offsets, in the JSON and CSV formats that `kctl
+// group export`, Kafka's tools and spreadsheets write.
 package offsetsfile
 
 import (
@@ -107,8 +108,8 @@ func parseOffsetTable(in io.Reader, warn textfile.Warn) (out []groupops.SavedOff
 	}
 }
 
-// offsetColumn returns the column that a heading stands for. It also knows the headings of kctl's
-// and Kafka's tables.
+// offsetColumn returns the column name for a heading, or "" if the heading is unknown. It also
+// recognizes the headings in the tables that kctl and Kafka's tools print.
 func offsetColumn(heading string) string {
 	switch name := strings.NewReplacer(" ", "_", "-", "_", ".", "_").Replace(strings.ToLower(heading)); {
 	case name == "group_id" || name == "consumer_group":

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// JoinInts writes broker ids: 1,2,3.
+// JoinInts formats broker ids as 1,2,3.
 func JoinInts(ids []int32) string { return humanize.IDs(ids) }
 
 func OrEmpty(s *string) string {
@@ -42,7 +42,7 @@ func NilIfEmpty(s string) *string {
 	return &s
 }
 
-// NilIfUnknown returns a pointer to n, or nil for the -1 by which a broker says "unknown".
+// NilIfUnknown returns a pointer to n, or nil if n is negative. Brokers use -1 for "unknown".
 func NilIfUnknown(n int64) *int64 {
 	if n < 0 {
 		return nil
@@ -58,7 +58,7 @@ func OrUnknown(n *int64, format func(int64) string) string {
 	return format(*n)
 }
 
-// SizeColumn is a column of bytes. A negative number is unknown.
+// SizeColumn returns a column of sizes in bytes. A negative number means unknown.
 func SizeColumn[T any](key, head, doc string, bytes func(T) int64) Column[T] {
 	return Column[T]{
 		Key: key, Head: head, Doc: doc, Right: true, Value: func(r T) any { return NilIfUnknown(bytes(r)) },
@@ -66,12 +66,13 @@ func SizeColumn[T any](key, head, doc string, bytes func(T) int64) Column[T] {
 	}
 }
 
-// FormatStale is the text for a count whose current value is unknown. n is the last known value.
+// FormatStale formats a count whose current value is unknown. n is the last known value.
 func FormatStale(n int64) string { return "unknown (was " + units.FormatCount(n) + ")" }
 
-// StaleColumn is a column of counts that may be out of date. A table shows such a count as
-// "unknown", with the last known value. Output for scripts keeps a stale count above 0, because
-// scripts look for exactly those, and has null in place of a stale 0, which proves nothing.
+// StaleColumn returns a column of counts that may be out of date. A table shows such a count as
+// "unknown", with the last known value. Machine-readable output keeps a stale count above 0,
+// because scripts look for exactly those, but has null instead of a stale 0, which would wrongly
+// suggest that all is well.
 func StaleColumn[T any](key, head, doc string, count func(T) (n int, stale bool)) Column[T] {
 	return Column[T]{
 		Key: key, Head: head, Doc: doc, Right: true,

@@ -1,4 +1,9 @@
-// Package output prints rows as a table, JSON, YAML, CSV or through a template.
+// Package output prints a command's results as a table, JSON, YAML, CSV or through a template.
+//
+// A command describes its rows with a list of [Column] values, and builds its action with
+// [ListAction], [ObjectAction], [ReportAction] or [TextAction]. These create a [Printer] for the
+// format that -o selects. The printer sorts the rows, fits tables to the terminal and escapes
+// control characters.
 package output
 
 import (
@@ -29,13 +34,13 @@ import (
 // texts may change.
 type Column[T any] struct {
 	Key    string
-	Head   string // of the table; "" is the key in capitals, "-" is not in tables
+	Head   string // table heading; "": the key in capitals; "-": omit from tables
 	Wide   bool   // only in -o wide
 	Right  bool   // align to the right, as for numbers
-	RawCSV bool   // a command imports the CSV, so text that looks like a formula is not escaped
+	RawCSV bool   // do not escape text that looks like a formula, because a command imports the CSV
 	Doc    string // for -o schema and docs/kctl.md
 	Value  func(T) any
-	Text   func(T) string // in tables; nil: the value as it is
+	Text   func(T) string // formats the table cell; nil: use Value
 }
 
 // Formats are the values of -o. It also accepts go=TEMPLATE and schema.
@@ -100,7 +105,7 @@ func NewPrinter(s *ui.Session, c *cli.Context) (*Printer, error) {
 		p.Format, strings.Join(Formats, ", "), exit.DidYouMean(p.Format, Formats))
 }
 
-// ListAction returns a command's action that prints the rows which find returns. If find also returns
+// ListAction returns a command action that prints the rows which find returns. If find also returns
 // an error, the rows are printed first.
 func ListAction[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) ([]T, error)) cli.ActionFunc {
 	return func(c *cli.Context) error {
@@ -124,7 +129,8 @@ func ListAction[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *
 	}
 }
 
-// ObjectAction is ListAction for exactly one row: a JSON object, or a table of keys and values.
+// ObjectAction is like ListAction for exactly one row, which it prints as a JSON object, or as a
+// table of keys and values.
 func ObjectAction[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) (T, error)) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		p, err := NewPrinter(s, c)
@@ -147,8 +153,8 @@ func PrintRows[T any](p *Printer, cols []Column[T], rows []T) error {
 	return p.print(newRowSet(cols, rows))
 }
 
-// rowSet is rows of any type, known by their indexes. All formats are written from it, so the
-// program has their code once, and not once for each type of row.
+// rowSet holds rows of any type, identified by their indexes. All formats are written from a
+// rowSet, so that the formatting code is compiled once, and not once for each row type.
 type rowSet struct {
 	cols []Column[int]
 	rows []int
@@ -191,7 +197,8 @@ func (p *Printer) print(s rowSet) error {
 	case "name":
 		for _, r := range s.rows {
 			name := p.forTerminal(PlainText(s.cols[0].Value(r)))
-			// In a pipe too: the next command would act on the name after the line break.
+			// Line breaks are escaped in a pipe too. Otherwise the next command would treat the
+			// text after the break as another name.
 			fmt.Fprintln(p.W, ui.Escape(name, func(r rune) bool { return r == '\n' || r == '\r' }))
 		}
 		return nil
@@ -237,7 +244,7 @@ type Field struct {
 	Value any
 }
 
-// MarshalJSON writes the members in their order; a map would sort them.
+// MarshalJSON writes the fields in their order; a map would sort them.
 func (o Object) MarshalJSON() ([]byte, error) {
 	b := []byte{'{'}
 	for i, m := range o {
@@ -351,7 +358,8 @@ func needsQuotes(n *yaml.Node) bool {
 	return yaml.Unmarshal([]byte(n.Value), &v) != nil || v != any(n.Value)
 }
 
-// parseTemplate parses the TEMPLATE of -o go=TEMPLATE. A key that a row lacks is an error.
+// parseTemplate parses the TEMPLATE of -o go=TEMPLATE. Using a key that a row does not have is an
+// error.
 func parseTemplate(text string) (*template.Template, error) {
 	return template.New("-o").Option("missingkey=error").Parse(text)
 }
@@ -498,7 +506,8 @@ func (p *Printer) printPairs(cols []Column[int], row int) error {
 	return WriteLines(p.W, lines, nil)
 }
 
-// WriteLines aligns cells by the number of characters, two blanks between columns, none at the end of a line.
+// WriteLines writes cells in aligned columns, with two spaces between columns and none at the end
+// of a line. Widths are counted in characters.
 func WriteLines(w io.Writer, lines [][]string, right []bool) error {
 	return writeLines(w, lines, right, func(_, _ int, cell string) string { return cell })
 }

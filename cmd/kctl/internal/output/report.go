@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-// ReportAction is the action of a command whose result is one object, with a text of its own in place of
-// a table. A result that comes with an error is printed before it.
+// ReportAction returns the action of a command whose result is one object, and which prints custom
+// text instead of a table. If find returns both a result and an error, the result is printed first.
 func ReportAction[T any](s *ui.Session, columns []Column[T], find func(*ui.Session, *cli.Context) (*T, error),
 	text func(*ui.Session, *Printer, T) error,
 ) cli.ActionFunc {
@@ -38,12 +38,13 @@ func ReportAction[T any](s *ui.Session, columns []Column[T], find func(*ui.Sessi
 	}
 }
 
-// IsTable reports whether the output is for people.
+// IsTable reports whether the format is one of the human-readable ones, table or wide.
 func (p *Printer) IsTable() bool { return p.Format == "table" || p.Format == "wide" }
 
-// TextAction is the action of a command that tells people in sentences what it does, and has one
-// object as its result. With another format than a table the sentences go to stderr. KCTL_OUTPUT
-// does not apply, because scripts that set it read the sentences of these commands.
+// TextAction returns the action of a command that prints plain-text messages about what it does,
+// and has one object as its result. With a format other than table or wide, the messages go to
+// stderr and the object to stdout. KCTL_OUTPUT does not apply, because scripts that set it parse
+// the messages of these commands.
 func TextAction[T any](s *ui.Session, columns []Column[T], do func(*ui.Session, *cli.Context) (*T, error),
 ) cli.ActionFunc {
 	return func(c *cli.Context) error {
@@ -61,5 +62,6 @@ func TextAction[T any](s *ui.Session, columns []Column[T], do func(*ui.Session, 
 	}
 }
 
-// IsTextFormat reports whether a TextAction command prints its sentences to stdout with a value of --output.
+// IsTextFormat reports whether a TextAction prints its messages to stdout with the given value of
+// --output.
 func IsTextFormat(format string) bool { return format == "" || format == "table" || format == "wide" }

@@ -14,7 +14,7 @@ import (
 // listCommands are the names of the commands that print a list.
 var listCommands = []string{"list", "members", "producers", "find-hanging"}
 
-// WithSorting gives --sort and --reverse to every list in a tree of commands.
+// WithSorting adds --sort and --reverse to every list command in a command tree.
 func WithSorting(tree []*cli.Command) []*cli.Command {
 	for _, c := range tree {
 		if slices.Contains(listCommands, c.Name) {
@@ -28,7 +28,7 @@ func WithSorting(tree []*cli.Command) []*cli.Command {
 	return tree
 }
 
-// sortColumn finds a column by its key, its heading, or the beginning of only one of those.
+// sortColumn finds a column by its key, its heading, or an unambiguous prefix of either.
 func sortColumn(cols []Column[int], word string) (Column[int], error) {
 	plain := strings.NewReplacer("-", "_", " ", "_")
 	name := plain.Replace(strings.ToLower(word))
@@ -61,7 +61,7 @@ func sorted(p *Printer, s rowSet) (rowSet, error) {
 		if err != nil {
 			return s, err
 		}
-		p.sort = c.Key // fit keeps that column
+		p.sort = c.Key // fitToWidth never drops this column
 		for i, r := range s.rows {
 			values[i] = c.Value(r)
 		}
@@ -81,7 +81,7 @@ func sortedIndexes(values []any, reverse bool) []int {
 	keys := make([]key, len(values))
 	for i, v := range values {
 		keys[i] = key{index: i, kind: text, text: PlainText(v)}
-		encoded, _ := JSONBytes(v) // a value that has no JSON is text
+		encoded, _ := JSONBytes(v) // a value that cannot be encoded sorts as text
 		if n, ok := new(big.Rat).SetString(string(encoded)); ok {
 			keys[i].kind, keys[i].number = number, n
 		} else if string(encoded) == "null" {

@@ -17,7 +17,8 @@ var droppableColumns = []string{
 	"end", "start", "replicas", "committed", "disk", "leaders", "voter",
 }
 
-// uuidTail is the end of a member's id after the eight digits that tell members apart.
+// uuidTail matches the end of a member id, after the eight digits that suffice to distinguish
+// members.
 var uuidTail = lazyregexp.New(`(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
 // tableWidths returns the widths of a table and of its columns.

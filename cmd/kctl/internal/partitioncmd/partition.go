@@ -1,4 +1,6 @@
-// Package partitioncmd implements `kctl partition`: leader elections and reassignments.
+// Package partitioncmd implements `kctl partition`, which lists partitions, runs leader elections,
+// reassigns and rebalances replicas, and dismisses reports of data loss. The planning logic is in
+// package partitionops.
 package partitioncmd
 
 import (

@@ -88,13 +88,14 @@ func partitionReassignCommand(s *ui.Session) *cli.Command {
 	})
 }
 
-// changesThrottle reports whether --throttle is all that the command asks for.
+// changesThrottle reports whether the command only changes the throttle of the running
+// reassignments.
 func changesThrottle(c *cli.Context) bool {
 	return strings.TrimSpace(c.String("throttle")) != "" && c.NArg() == 0 &&
 		!slices.ContainsFunc([]string{"all", "file", "to", "replication-factor", "away-from"}, c.IsSet)
 }
 
-// checkReassign refuses conflicting flags before any request is sent.
+// checkReassign rejects conflicting flags before any request is sent.
 func checkReassign(c *cli.Context) error {
 	modes := 0
 	for _, set := range []bool{
@@ -129,19 +130,20 @@ func checkReassign(c *cli.Context) error {
 	return names
 }
 
-// reassigner is one run of a command that plans moves and carries them out.
+// reassigner is one run of a command that plans and executes partition reassignments.
 type reassigner struct {
 	*admin.Client
 	c        *cli.Context
 	throttle int64
-	rate     partitionops.EffectiveThrottle // what the throttle comes to beside the running moves
-	dryRun   *partitionops.Plan             // the plan that was not carried out, if it has moves
+	rate     partitionops.EffectiveThrottle // the effective rate, given the running reassignments
+	dryRun   *partitionops.Plan             // the plan of a dry run, unless it is empty
 	// progress is set only by --status.
 	progress map[ops.TopicPartition]partitionops.Progress
 }
 
-// reassignAction makes the action of a command that prints the moves which run returns. In a dry run
-// the totals are printed after the moves, so that they do not scroll out of sight.
+// reassignAction returns the action of a command that prints the reassignments that run returns. In
+// a dry run, the totals are printed after the reassignments, so that they do not scroll out of
+// sight.
 func reassignAction(s *ui.Session, run func(context.Context, *reassigner) ([]partitionops.PartitionReassignment, error),
 	check func(*cli.Context) error, columns func(*reassigner) []output.Column[partitionops.PartitionReassignment],
 ) cli.ActionFunc {
@@ -277,7 +279,7 @@ func planOfFile(ctx context.Context, l *admin.Client, file string) (plan partiti
 		"kafka-reassign-partitions --execute", file)
 }
 
-// execute runs the plan. Each move has a status of its own, which only await can make "done".
+// execute runs the plan. Each reassignment has its own status, which only await can set to "done".
 func (m *reassigner) execute(ctx context.Context, plan partitionops.Plan, await ops.Step) error {
 	count := len(plan.Reassignments) + len(plan.DirMoves)
 	if count == 0 {

@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// measure sets the progress of running moves. It takes two samples, to find their rates.
+// measure sets the progress of the running reassignments. It takes two samples, to calculate their
+// rates.
 func (m *reassigner) measure(ctx context.Context, reassignments []partitionops.PartitionReassignment) {
 	var meter partitionops.ProgressMeter
 	m.progress = meter.Measure(ctx, m.Ops(), reassignments)

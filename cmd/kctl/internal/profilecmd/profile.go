@@ -1,4 +1,5 @@
-// Package profilecmd implements `kctl profile`.
+// Package profilecmd implements `kctl profile`, which lists and edits the saved connection
+// profiles. Package admin reads and writes the profile files.
 package profilecmd
 
 import (
@@ -95,7 +96,8 @@ func Command(s *ui.Session) *cli.Command {
 	}
 }
 
-// profileRows lists all profiles. If edited is not nil, it stands for the user's file.
+// profileRows lists all profiles. If edited is not nil, it is used instead of the user's profile
+// file on disk.
 func profileRows(s *ui.Session, edited *admin.Profiles) ([]profileRow, error) {
 	var files []string
 	if f := admin.ProjectProfilesPath(s); f != "" {
@@ -136,7 +138,7 @@ func profileCurrent(s *ui.Session, _ *cli.Context) ([]profileRow, error) {
 	return slices.DeleteFunc(rows, func(r profileRow) bool { return !r.current }), err
 }
 
-// editProfiles changes the user's file.
+// editProfiles applies edit to the user's profile file, and returns the resulting list of profiles.
 func editProfiles(s *ui.Session, c *cli.Context, edit func(p *admin.Profiles, name string) error) ([]profileRow, error) {
 	if err := cmdline.CheckArgCount(c, 1, 1, "name"); err != nil {
 		return nil, err

@@ -117,7 +117,7 @@ type consumeOptions struct {
 	selection
 	isolation kgo.IsolationLevel
 	write     recordWriter
-	writeJSON func([]byte, *recordops.View) []byte // for decoded records; nil: write serves
+	writeJSON func([]byte, *recordops.View) []byte // for decoded records; if nil, write is used
 	metaOnly  bool
 	group     string
 }
@@ -167,8 +167,8 @@ func parseConsumeOptions(s *ui.Session, c *cli.Context) (q consumeOptions, err e
 	return q, q.defaultStartAndEnd(c, s.OutTTY && q.group == "")
 }
 
-// defaultStartAndEnd chooses the defaults for where reading starts and whether it stops at the end
-// of the log, if the flags do not say.
+// defaultStartAndEnd chooses where reading starts and whether it stops at the end of the log, if
+// the flags do not specify that.
 func (q *consumeOptions) defaultStartAndEnd(c *cli.Context, terminal bool) error {
 	follow, exitAtEnd := c.Bool("follow"), c.Bool("exit")
 	switch {
@@ -252,7 +252,7 @@ func read(ctx context.Context, l *admin.Client, ranges []recordio.OffsetRange, o
 		out.handleRecord, l.Session.Flush)
 }
 
-// noteMoreRecords tells the user that only the last records are shown, as is the default on a
+// noteMoreRecords notifies the user that only the last records are shown, which is the default on a
 // terminal.
 func noteMoreRecords(s *ui.Session, ranges []recordio.OffsetRange, shown int) {
 	var all int64
@@ -358,7 +358,7 @@ func makeRanges(l *admin.Client, q consumeOptions, logs []ops.PartitionLog,
 		if q.start != nil && q.start.Kind == ops.AtStart {
 			from = g.Start
 		}
-		whole := g // an offset behind an open transaction is valid, although it cannot be read yet
+		whole := g // an offset after an open transaction is valid, but not yet readable
 		whole.End = max(g.End, written[g.TopicPartition])
 		from = recordio.ClampOffset(l.Session, whole, from)
 		sp := recordio.OffsetRange{Log: g, From: from, End: recordio.NoEnd}
@@ -387,10 +387,10 @@ type recordOutput struct {
 	written int
 	buf     []byte
 
-	ctx    context.Context // of the command, for questions to the registry
+	ctx    context.Context // the command's context, for schema lookups
 	codec  *recordops.Codec
 	wants  func(*kgo.Record) bool // applies q.filter without allocating a view
-	causes []string               // of failed decodings, as far as they were printed
+	causes []string               // the decoding errors printed so far
 
 	warned [2]string // the last warnings of warnOfMissedRecords
 }
@@ -411,7 +411,8 @@ func newRecordOutput(l *admin.Client, c *cli.Context, q consumeOptions) (*record
 
 func (o *recordOutput) limitReached() bool { return o.q.num > 0 && o.written >= o.q.num }
 
-// idleHint tells the user why nothing is printed, and which flag would change that.
+// idleHint returns a message that explains why nothing is being printed, and which flag would
+// change that.
 func (o *recordOutput) idleHint(ranges []recordio.OffsetRange, unread int) string {
 	if unread > 0 {
 		return fmt.Sprintf("waiting for records that the brokers have not sent yet (%s affected); possible causes "+
@@ -432,7 +433,8 @@ func (o *recordOutput) idleHint(ranges []recordio.OffsetRange, unread int) strin
 	return text
 }
 
-// handleRecord writes a record if it passes the filter, and says whether more are wanted.
+// handleRecord writes a record if it passes the filter, and reports whether more records are
+// wanted.
 func (o *recordOutput) handleRecord(p *kgo.FetchPartition, r *kgo.Record) (more bool, err error) {
 	view, wanted := o.filterRecord(r)
 	if !wanted {
@@ -521,7 +523,8 @@ func newestRecords(found []fetchedRecord, n int) []fetchedRecord {
 	return append(found[:0], found[len(found)-n:]...)
 }
 
-// fromBeginningFlag is the spelling of --start start in Kafka's console consumer.
+// fromBeginningFlag returns --from-beginning, the equivalent of --start start in Kafka's console
+// consumer.
 func fromBeginningFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "from-beginning", Hidden: true, Usage: "read from the earliest offset (--start=start)"}
 }

@@ -36,7 +36,7 @@ func selectionFlags() []cli.Flag {
 	}
 }
 
-// selection says which records are written, and whether they are decoded.
+// selection determines which records are printed, and whether they are decoded.
 type selection struct {
 	filter            recordops.Filter // always looks at decoded records
 	decode            bool
@@ -89,7 +89,7 @@ func (o *recordOutput) filterRecord(r *kgo.Record) (view *recordops.View, wanted
 // contain an offset or a length, and so differ for each record.
 const maxDecodeWarnings = 10
 
-// warnOfUndecoded says why a record is not decoded, once for each cause.
+// warnOfUndecoded warns that a record cannot be decoded, once for each cause.
 func (o *recordOutput) warnOfUndecoded(view *recordops.View) {
 	for i, f := range []*recordops.Field{view.Key(), view.Value()} {
 		if f.Err == nil || len(o.causes) == maxDecodeWarnings || slices.Contains(o.causes, f.Err.Error()) {
@@ -105,8 +105,8 @@ func (o *recordOutput) warnOfUndecoded(view *recordops.View) {
 	}
 }
 
-// warnOfMissedRecords says why the filter may have missed records, if it may have. It is called at
-// the end of a search, and when a read without an end begins to wait.
+// warnOfMissedRecords warns if the filter may have missed records, and explains why. It is called
+// at the end of a search, and when an unbounded read starts waiting for new records.
 func (o *recordOutput) warnOfMissedRecords() {
 	for i, text := range []string{o.q.filter.Uncertainty(), o.q.filter.MissingFields()} {
 		if text != "" && text != o.warned[i] {
@@ -143,7 +143,7 @@ func splitRangesByKey(ctx context.Context, l *admin.Client, out *recordOutput, r
 	return own, others
 }
 
-// searchForKey first reads the partitions to which the key belongs, for a quick answer, and then
+// searchForKey first reads the partitions to which the key belongs, for a quick result, and then
 // the others. Only after that does it wait for new records.
 func searchForKey(ctx context.Context, l *admin.Client, ranges []recordio.OffsetRange, out *recordOutput) error {
 	own, rest := splitRangesByKey(ctx, l, out, ranges)

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/ops/recordops"
 )
 
-// recordWriter appends one record in the form that the user wants.
+// recordWriter appends one record to b in the selected output format.
 type recordWriter func(b []byte, p *kgo.FetchPartition, r *kgo.Record) []byte
 
 // newRecordWriter returns the writer for the format that -f or -o selects.
@@ -134,8 +134,8 @@ func endsWithEscape(format string) bool {
 	return i >= 0 && i == len(format)-4
 }
 
-// cutAtExtraVerb splits a format at the first verb that franz-go lacks. plain is the part before
-// it, with kcat's verbs translated.
+// cutAtExtraVerb splits a format at the first verb that franz-go does not support. plain is the
+// part before it, with kcat's verbs translated.
 func cutAtExtraVerb(format string) (plain string, special recordWriter, after string) {
 	var b strings.Builder
 	for i := 0; i < len(format); i++ {

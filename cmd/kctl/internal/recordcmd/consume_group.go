@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/ops"
 )
 
-// checkGroup refuses flags that a group has no use for.
+// checkGroup rejects the flags that cannot be used with --group.
 func (q *consumeOptions) checkGroup(c *cli.Context) error {
 	for _, f := range []string{"end", "tail", "partitions"} {
 		if c.IsSet(f) {
@@ -65,7 +65,8 @@ func consumeGroup(s *ui.Session, c *cli.Context, q consumeOptions) error {
 	return member.Read(c.Context, l, out.handleRecord)
 }
 
-// groupEnds returns the logs as they are now, if a member is to stop at their ends.
+// groupEnds returns the partitions with their current end offsets, at which the group member stops.
+// It returns nil if the member is to wait for new records.
 func (q *consumeOptions) groupEnds(c *cli.Context, l *admin.Client) ([]ops.PartitionLog, error) {
 	ctx, cancel := l.WithTimeout(c)
 	defer cancel()
@@ -74,7 +75,8 @@ func (q *consumeOptions) groupEnds(c *cli.Context, l *admin.Client) ([]ops.Parti
 		return logs, err
 	}
 	if q.isolation == kgo.ReadCommitted() {
-		// This only explains a wait, so a missing topic or leader must not hold up the member.
+		// This call only prints a note about open transactions, so a missing topic or leader must
+		// not delay the member.
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_, _, _ = q.readableLogs(ctx, l, q.topics)

@@ -1,4 +1,8 @@
-// Package recordcmd implements `kctl produce` and `kctl consume` with their record formats.
+// Package recordcmd implements `kctl produce` and `kctl consume`, with their input and output
+// formats. Produce reads records from a source, such as lines, JSON, CSV or a --parse format,
+// encodes them with their schemas and sends them. Consume plans the offset ranges to read, and then
+// filters, decodes and formats the records. Package recordio has the underlying producer and
+// consumers.
 package recordcmd
 
 import (
@@ -31,7 +35,7 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// produceResult is the result of a produce.
+// produceResult is the summary that `kctl produce` prints.
 type produceResult struct {
 	topic          string
 	records, bytes int64
@@ -147,20 +151,20 @@ type produceOptions struct {
 	topic      string
 	src        source
 	fill       func(*kgo.Record) error
-	defaults   *kgo.Record // has the key of records that bring none
+	defaults   *kgo.Record // holds the key for records without one
 	schemas    recordops.SchemaChoice
 	encoder    *recordops.Encoder
-	keyCodec   *recordops.Codec // for the search, which can run while the encoder is in use
+	keyCodec   *recordops.Codec // for the key search, which runs concurrently with the encoder
 	limit      ops.Rate
 	opts       []kgo.Opt
 	print      bool
 	keep       bool
 	tombstone  bool
 	findKeys   bool
-	byKey      bool         // the keys are the user's, and choose the partitions
+	byKey      bool         // records are partitioned by user-supplied keys
 	lines      lineNumberer // nil if the input has no lines
 	closeInput func() error
-	// reading ends at an interrupt or a refused record, also while the input is quiet.
+	// reading is cancelled by an interrupt or a failed record, even while no input is arriving.
 	reading     context.Context
 	stopReading context.CancelFunc
 }
@@ -199,7 +203,7 @@ func produce(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(l.Props.Values)) {
-		warned := slices.Contains(c.StringSlice("property"), name+"="+l.Props.Values[name]) // like every idle -X
+		warned := slices.Contains(c.StringSlice("property"), name+"="+l.Props.Values[name]) // an unused -X has its own warning
 		if strings.HasPrefix(name, "partitioner") && !warned {
 			s.Warn("the property %s has no effect: keys are always hashed as in the Java producer; use -p to choose "+
 				"a partition", name)
@@ -311,7 +315,8 @@ func openSource(s *ui.Session, c *cli.Context, q *produceOptions) (source, error
 	return src, err
 }
 
-// withParseWarnings names the fields of --parse that are not written as they read.
+// withParseWarnings wraps a --parse source. It warns about fields that are not produced as the
+// input suggests, such as an empty value that becomes a tombstone.
 func withParseWarnings(src source, tombstones, keepPartitions bool, warn textfile.Warn) source {
 	return sourceFunc(func() (*kgo.Record, error) {
 		r, err := src.Next()
@@ -426,20 +431,20 @@ type produceRun struct {
 		sync.Mutex
 		produceResult
 		outcomeTracker     outcomeTracker
-		skippedDeadLetters int // dead letters that cannot be put back
+		skippedDeadLetters int // dead-letter records that cannot be replayed
 		keys               recordops.WriteChecker
 		err                error
 	}
 	stop context.CancelFunc // stops reading the input
 
-	// sending is held while a record of the input is handed to the client, and during a search for
-	// the keys of tombstones. It protects the producer and erasure.
+	// sending is held while an input record is passed to the client, and during a search for the
+	// keys of tombstones. It protects the producer and erasure.
 	sending  sync.Mutex
 	erasure  recordops.KeyEraser
 	searcher sync.WaitGroup // of searchPeriodically
 }
 
-// produceAll sends everything the source has. It stops at the first error, of the input or of a record.
+// produceAll sends all records from the source. It stops at the first input error or failed record.
 func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (produceResult, error) {
 	begin := l.Session.Now()
 	w := &produceRun{stop: q.stopReading, erasure: recordops.KeyEraser{
@@ -472,7 +477,8 @@ func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (pr
 	} else if w.mu.records > 0 || len(w.mu.outcomeTracker.failed) > 0 {
 		l.Session.Info("%s", &w.mu.outcomeTracker)
 	}
-	// An endless input ends with an interrupt, and its records are written too.
+	// An unbounded input ends with an interrupt. Its records were still written, so this check must
+	// run anyway.
 	for _, warning := range w.mu.keys.CheckSettings(context.WithoutCancel(ctx), l.Ops(), begin) {
 		l.Session.Warn("%s", warning)
 	}
@@ -486,11 +492,11 @@ func sendRecords(command context.Context, l *recordio.Producer, q produceOptions
 	limiter, prepareReplay := recordio.NewRateLimiter(q.limit), newDeadLetterReplayer(ctx, l, q.topic)
 	for n := int64(1); ; n++ {
 		r, err := q.src.Next()
-		if errors.Is(err, io.EOF) || ctx.Err() != nil { // the latter may have cut the record short
+		if errors.Is(err, io.EOF) || ctx.Err() != nil { // cancellation may have truncated the record
 			return nil
 		}
 		at := inputPosition{record: n}
-		if q.lines != nil && r != nil { // an error of reading names its line itself
+		if q.lines != nil && r != nil { // a read error includes its own line number
 			at.line = int64(q.lines.Line())
 		}
 		var origin recordops.RecordOrigin

@@ -22,8 +22,9 @@ const (
 		"lines to send each line unchanged"
 )
 
-// tableSource reads a table whose headings name the columns: key, value, partition, timestamp, headers (json), or
-// header.NAME for one header each. An empty key or value is empty; any other empty cell is left out.
+// tableSource reads CSV input whose header row names the columns: key, value, partition, timestamp,
+// headers (as JSON), or header.NAME for a single header. An empty key or value cell means an empty
+// string, not null. Any other empty cell is ignored.
 type tableSource struct {
 	in    io.Reader
 	warn  textfile.Warn

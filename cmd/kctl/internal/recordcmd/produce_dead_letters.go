@@ -10,9 +10,10 @@ import (
 	"github.com/karstlog/karst/internal/ops/recordops"
 )
 
-// newDeadLetterReplayer returns a function that prepares a dead letter for its return to the topic in which it
-// failed. It changes only a letter that would make an empty job, or would not fit. So letters that
-// are copied to another topic stay as they are.
+// newDeadLetterReplayer returns a function that prepares a dead-letter record for replay to its
+// original topic. The function fetches the original record if the dead-letter record does not
+// contain it, and removes the DLQ headers if the record would be too large. Dead-letter records
+// that are copied to another topic are left unchanged.
 func newDeadLetterReplayer(ctx context.Context, l *recordio.Producer, topic string) func(*kgo.Record) error {
 	originals, warn := recordops.OriginalReader{Client: l.Ops()}, l.Session.WarnFuncFor(topic)
 	return func(r *kgo.Record) (err error) {
@@ -37,7 +38,8 @@ func newDeadLetterReplayer(ctx context.Context, l *recordio.Producer, topic stri
 	}
 }
 
-// skipDeadLetter notes a dead letter that cannot be put back. The others are still written.
+// skipDeadLetter reports and counts a dead-letter record that cannot be replayed. The remaining
+// records are still written.
 func (w *produceRun) skipDeadLetter(l *recordio.Producer, at inputPosition, why error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

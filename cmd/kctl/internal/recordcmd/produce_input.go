@@ -235,7 +235,7 @@ func repeatingSource(src source, n int) source {
 	})
 }
 
-// decoder turns the text of a key or value into its bytes.
+// decoder returns a function that decodes a key or value from the given encoding.
 func decoder(flag, encoding string) (func([]byte) ([]byte, error), error) {
 	switch encoding {
 	case "", "utf8", "raw":

@@ -84,7 +84,7 @@ func TestMalformedInputIsRejected(t *testing.T) {
 			t.Errorf("--input %s was accepted", form)
 		}
 	}
-	// A length that lies is an error and not an allocation of that size.
+	// An incorrect length prefix causes an error, and not an allocation of that size.
 	src, _ := newSource("len32", strings.NewReader("\x3f\xff\xff\xff1"), t.Logf)
 	if n := testing.AllocsPerRun(1, func() { _, _ = readSource(src) }); n > 100 {
 		t.Errorf("%v allocations", n)

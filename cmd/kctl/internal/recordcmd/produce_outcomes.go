@@ -9,7 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// inputPosition is a record's number in the input, from 1, and its line, or 0 if it has none.
+// inputPosition is a record's number in the input, starting at 1, and its line number, or 0 if the
+// input has no lines.
 type inputPosition struct{ record, line int64 }
 
 func (p inputPosition) String() string {
@@ -19,12 +20,13 @@ func (p inputPosition) String() string {
 	return fmt.Sprintf("record %d (line %d)", p.record, p.line)
 }
 
-// outcomeTracker says which records of the input were written, so that the user can resume after an error.
-// Many records are under way at once, so some that follow a refused one may be among them. It
-// stores only the failures, which the client's buffer bounds, and the dead letters left out.
+// outcomeTracker records which input records were written, so that the user can resume after an
+// error. Many records are in flight concurrently, so records that follow a rejected one may still
+// be written. It stores only the failures, whose number is bounded by the client's buffer, and the
+// skipped dead-letter records.
 type outcomeTracker struct {
-	last              inputPosition // the highest that was written
-	failed, uncertain []int64       // the latter are among the former
+	last              inputPosition // the last record that was written
+	failed, uncertain []int64       // uncertain is a subset of failed
 }
 
 func (a *outcomeTracker) add(at inputPosition, err error) {

@@ -18,15 +18,15 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// The formats of --parse are those of franz-go, which rpk also uses. Its reader knows no lines: it
-// looks for a separator as far as it must, and so would glue a line that lacks one to the next. A
-// format for text therefore gets its input one line at a time.
+// --parse uses the format language of franz-go, which rpk also uses. The franz-go reader is not
+// line-oriented: it searches for a separator as far as necessary, so it would join a line without
+// the separator to the next line. A text format is therefore given its input one line at a time.
 //
 // If a format has several lines, an empty line could be an empty field, or a gap that an editor has
 // left. A wrong guess shifts all later fields and writes tombstones, so such a line is an error.
 
 var (
-	// lineEnds writes every line end of a format as LF.
+	// lineEnds normalizes every line ending in a format to LF.
 	lineEnds = strings.NewReplacer(`\\`, `\\`, `\r\n`, "\n", "\r\n", "\n", `\n`, "\n", `\x0a`, "\n", `\x0A`, "\n")
 	// withoutLiterals hides the escapes that could be taken for the start of a verb.
 	withoutLiterals = strings.NewReplacer(`\\`, "_", "%%", "_")
@@ -67,15 +67,15 @@ func parseSource(format string, r io.Reader, warn textfile.Warn) (source, error)
 	return s, nil
 }
 
-// parsedLines reads records by a format that ends with a line.
+// parsedLines is a source that parses text with a format that ends in a newline.
 type parsedLines struct {
 	in      *bufio.Reader
 	records *kgo.RecordReader
 	warn    textfile.Warn
 	shape   []string // the lines of the format
 	oneLine bool     // a record never goes beyond its line
-	// allowsEmptyLines says that the format itself decides which lines a record has, by a regular expression
-	// or a number of headers.
+	// allowsEmptyLines is set if the format itself determines which lines belong to a record, with
+	// a regular expression or a header count.
 	allowsEmptyLines bool
 
 	line   int
@@ -105,7 +105,7 @@ func (s *parsedLines) Next() (*kgo.Record, error) {
 		return nil, err
 	}
 	switch {
-	case !s.allowsEmptyLines && bytes.IndexByte(r.Key, '\n') >= 0: // it has swallowed the next record
+	case !s.allowsEmptyLines && bytes.IndexByte(r.Key, '\n') >= 0: // the key has run into the next record
 		return nil, exit.Usagef("line %d does not match --parse: the record's key would span multiple lines", first)
 	case err == nil, errors.Is(err, io.EOF) && !s.oneLine:
 		return r, err
@@ -153,8 +153,9 @@ func (s *parsedLines) warnOfGap(line int) {
 	}
 }
 
-// checkEmptyLines accepts the empty lines of the format, and those amid the text of a value. first
-// is the line at which the record begins.
+// checkEmptyLines returns an error if the current record has an ambiguous empty line. It accepts
+// the empty lines that are part of the format, and those within the text of a value. first is the
+// line at which the record begins.
 func (s *parsedLines) checkEmptyLines(first int, value []byte) error {
 	extra := len(s.empty) - countEmpty(s.shape)
 	if extra <= 0 {
@@ -183,7 +184,7 @@ func ambiguousLine(line int) error {
 		"the line, or allow empty fields with a regular expression in --parse, such as %%v{re#.*#}", line)
 }
 
-// Read gives the record reader its input.
+// Read implements io.Reader for the franz-go record reader.
 func (s *parsedLines) Read(p []byte) (int, error) {
 	if len(s.unread) == 0 {
 		if s.oneLine {
@@ -223,7 +224,7 @@ func (s *parsedLines) nextLine() error {
 	return nil
 }
 
-// parseBytes reads records by a format that keeps every byte.
+// parseBytes returns a source that parses binary input with a format, preserving every byte.
 func parseBytes(format string, r io.Reader, mayBeText bool, warn textfile.Warn) (source, error) {
 	br := bufio.NewReader(r)
 	records, err := kgo.NewRecordReader(br, format)

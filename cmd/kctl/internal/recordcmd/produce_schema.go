@@ -43,7 +43,8 @@ func schemaChoice(c *cli.Context) (recordops.SchemaChoice, error) {
 	}, checkProtoFlags(c)
 }
 
-// useSchemas looks up the chosen schemas, and makes the source and -k encode by them.
+// useSchemas looks up the selected schemas, and uses them to encode the input records and the key
+// from -k.
 func (q *produceOptions) useSchemas(l *admin.Client, c *cli.Context) error {
 	registry, err := l.Registry(c)
 	if err != nil {
@@ -73,7 +74,7 @@ func (q *produceOptions) useSchemas(l *admin.Client, c *cli.Context) error {
 	return nil
 }
 
-// lineNumberer is a source of records that knows on which input line its last record stood.
+// lineNumberer is a source that can report the input line of its last record.
 type lineNumberer interface{ Line() int }
 
 func encodingSource(src source, e *recordops.Encoder, tombstones bool, warn textfile.Warn) source {

@@ -17,13 +17,13 @@ import (
 )
 
 const (
-	// While the input stays open, the pause between searches is minSearchInterval, or searchIntervalFactor times
-	// the duration of the last search if that is longer.
+	// While the input stays open, the interval between searches is minSearchInterval, or
+	// searchIntervalFactor times the duration of the last search if that is longer.
 	minSearchInterval, searchIntervalFactor = 10 * time.Second, 5
 	tombstoneChunkSize                      = 10_000
 )
 
-// searchPeriodically erases the keys of an input that stays open, until reading stops.
+// searchPeriodically calls erase at intervals while the input stays open, until reading stops.
 func (w *produceRun) searchPeriodically(ctx context.Context, l *recordio.Producer, q produceOptions) {
 	for interval := minSearchInterval; timeutil.Sleep(q.reading.Done(), interval); {
 		w.sending.Lock()
@@ -34,8 +34,9 @@ func (w *produceRun) searchPeriodically(ctx context.Context, l *recordio.Produce
 	}
 }
 
-// erase searches for the keys of the tombstones so far, and writes the additional tombstones. It
-// does nothing after an interrupt or a failure. No record of the input may be sent meanwhile.
+// erase searches the topic for the keys of the tombstones read so far, and writes any additional
+// tombstones that those keys need. It does nothing after an interrupt or a failure. No input record
+// may be sent while it runs.
 func (w *produceRun) erase(ctx context.Context, l *recordio.Producer, q produceOptions) {
 	keys, _ := w.erasure.Pending()
 	if keys == 0 || l.Flush() != nil || ctx.Err() != nil || w.failed() {
@@ -60,7 +61,8 @@ func (w *produceRun) erase(ctx context.Context, l *recordio.Producer, q produceO
 	}
 }
 
-// countDeferredTombstone accounts for a tombstone that only the search will write.
+// countDeferredTombstone counts a tombstone as written although it is not sent now. The search will
+// write it.
 func (w *produceRun) countDeferredTombstone(at inputPosition) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -40,7 +40,7 @@ func PollError(s *ui.Session, fetches kgo.Fetches) (first error) {
 			s.Warn("%s; continuing", exit.Text(e.Err))
 		case first == nil && !errors.Is(e.Err, context.DeadlineExceeded) && !errors.Is(e.Err, context.Canceled):
 			first = e.Err
-			if e.Topic != "" { // an error of the group has no partition
+			if e.Topic != "" { // a group error has no partition
 				first = exit.Wrap(fmt.Sprintf("%s-%d", e.Topic, e.Partition), e.Err)
 			}
 		}
@@ -54,7 +54,8 @@ func CommitStartOffsets(ctx context.Context, s *ui.Session, cl *kgo.Client, star
 	}
 }
 
-// ClampOffset returns the offset of the log that is nearest to a wanted one, and says if they differ.
+// ClampOffset limits the wanted offset to the range of the log, and notifies the user if it was out
+// of range.
 func ClampOffset(s *ui.Session, g ops.PartitionLog, wanted int64) int64 {
 	from := min(max(wanted, g.Start), g.End)
 	if from != wanted && wanted != 0 {

@@ -14,7 +14,8 @@ import (
 // MaxInputRecordBytes limits the size of an input record, so that a wrong --input cannot exhaust memory.
 const MaxInputRecordBytes = 1 << 30
 
-// Generator makes records: "size=1KiB keys=1000 seed=1". With keys=0 there is no key.
+// Generator generates random records from a specification such as "size=1KiB keys=1000 seed=1".
+// With keys=0, the records have no key.
 type Generator struct {
 	size, keys int64
 	rng        *rand.Rand

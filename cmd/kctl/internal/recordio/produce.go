@@ -22,7 +22,8 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// Producer writes to one topic, for `kctl produce` and for Kafka's tools. One goroutine uses it.
+// Producer writes to one topic, for `kctl produce` and for kctl's versions of Kafka's tools. It is
+// not safe for concurrent use.
 type Producer struct {
 	*admin.Client
 	topic           string
@@ -31,8 +32,8 @@ type Producer struct {
 	oversizedClient *kgo.Client // see sendOversized; nil until it is needed
 	retries         RetryLog
 
-	commandCtx      context.Context // ends at an interrupt
-	sendCtx         context.Context // outlives an interrupt for a moment
+	commandCtx      context.Context // cancelled by an interrupt
+	sendCtx         context.Context // cancelled shortly after an interrupt
 	abort           context.CancelCauseFunc
 	watching        sync.WaitGroup
 	sent, completed atomic.Int64
@@ -62,8 +63,9 @@ func NewProducer(s *ui.Session, c *cli.Context, topic string, opts ...kgo.Opt) (
 // BatchBytes returns the size limit of a batch, for kgo.ProducerBatchMaxBytesFn.
 func (p *Producer) BatchBytes(string) int32 { return p.batchBytes.Load() }
 
-// Prepare returns the number of the topic's partitions, and fits the batches to the topic's limit.
-// A missing topic thus fails at once, and not only after the retries of the client.
+// Prepare returns the topic's partition count, and sets the batch size limit to the topic's limit.
+// If create is set, it tries to auto-create a missing topic. A missing topic thus fails
+// immediately, and not only after the client's retries.
 func (p *Producer) Prepare(create bool) (partitions int, err error) {
 	ctx, cancel := context.WithTimeout(p.commandCtx, p.Timeout)
 	defer cancel()
@@ -78,7 +80,7 @@ func (p *Producer) Prepare(create bool) (partitions int, err error) {
 	return len(topics[0].Partitions), nil
 }
 
-// autoCreate triggers automatic topic creation and waits for leaders. It gives up if the topic is
+// autoCreate triggers automatic topic creation and waits for leaders. It times out if the topic is
 // still unknown after two seconds.
 func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.MetadataResponseTopic, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
@@ -109,7 +111,8 @@ func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.Meta
 	}
 }
 
-// Send hands a record to the client. The function done gets its outcome, on any goroutine.
+// Send produces a record asynchronously. The function done is called with the outcome, on any
+// goroutine.
 func (p *Producer) Send(r *kgo.Record, done func(*kgo.Record, error)) {
 	r.Topic = p.topic
 	p.sent.Add(1)
@@ -134,7 +137,8 @@ func (p *Producer) Send(r *kgo.Record, done func(*kgo.Record, error)) {
 // Fits reports whether a record is sure to be within the topic's limit, as far as that is known.
 func (p *Producer) Fits(r *kgo.Record) bool { return batchSizeBound(r) <= int(p.batchBytes.Load()) }
 
-// batchSizeBound is at least the size of an uncompressed batch that has only this record.
+// batchSizeBound returns an upper bound for the size of an uncompressed batch that contains only
+// this record.
 func batchSizeBound(r *kgo.Record) int {
 	const framing, headerFraming = 100, 10
 	size := framing + len(r.Key) + len(r.Value)
@@ -144,9 +148,10 @@ func batchSizeBound(r *kgo.Record) int {
 	return size
 }
 
-// sendOversized lets the broker judge a record that is too large for a batch. It may fit once it is
-// compressed, or the user may lack the right to read the topic's limit. A client has one limit for
-// records and batches, so this takes a second client.
+// sendOversized sends a record that exceeds the batch size limit, and leaves the decision to the
+// broker. The record may fit once it is compressed, or the user may not have permission to read the
+// topic's actual limit. A franz-go client has a single limit for records and batches, so this needs
+// a second client.
 func (p *Producer) sendOversized(r *kgo.Record) (err error) {
 	if p.oversizedClient == nil {
 		if p.oversizedClient, err = p.Derive(append(p.opts, kgo.ProducerBatchMaxBytes(maxBatchBytes))...); err != nil {
@@ -159,10 +164,12 @@ func (p *Producer) sendOversized(r *kgo.Record) (err error) {
 	return p.oversizedClient.ProduceSync(p.sendCtx, r).FirstErr()
 }
 
-// Flush waits until every record has its outcome. cancelWhenStalled bounds that wait.
+// Flush waits until every record has been acknowledged or has failed. cancelWhenStalled bounds that
+// wait.
 func (p *Producer) Flush() error { return p.Kafka.Flush(context.WithoutCancel(p.commandCtx)) }
 
-// Resume lets a producer that has given up send again. Until then every record fails.
+// Resume lets a producer send again after it has timed out. Until Resume is called, every record
+// fails.
 func (p *Producer) Resume() {
 	if p.sendCtx != nil && p.sendCtx.Err() == nil {
 		return
@@ -198,7 +205,7 @@ func (p *Producer) cancelWhenStalled() {
 	}
 }
 
-// Close fails the records that have no outcome yet, and ends the connections.
+// Close fails the records that are still in flight, and closes the connections.
 func (p *Producer) Close() {
 	p.abort(nil)
 	p.watching.Wait()

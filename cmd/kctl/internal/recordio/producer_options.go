@@ -67,8 +67,8 @@ func CompressionCodec(name string) (kgo.CompressionCodec, error) {
 // maxBatchBytes is the largest batch, because the client sends no request above 100 MiB.
 const maxBatchBytes = 64 << 20
 
-// BatchLimit returns the topic's max.message.bytes, or the parameter otherwise if that setting
-// cannot be read. It returns at most maxBatchBytes.
+// BatchLimit returns the topic's max.message.bytes, capped at maxBatchBytes. If that setting cannot
+// be read, it returns the default value in otherwise.
 func BatchLimit(ctx context.Context, l *admin.Client, topic string, otherwise int32) int32 {
 	rows, err := l.Optionally().ConfigRows(ctx, ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: topic},
 		[]string{"max.message.bytes"})
@@ -82,13 +82,14 @@ func BatchLimit(ctx context.Context, l *admin.Client, topic string, otherwise in
 	return int32(min(n, maxBatchBytes))
 }
 
-// RateLimiter keeps a producer's average rate, in records or in bytes.
+// RateLimiter limits a producer's average rate, in records or bytes per second.
 type RateLimiter struct {
 	limiter ratelimit.Limiter
 	inBytes bool
 }
 
-// NewRateLimiter returns a pacer that starts with the first record. The zero rate is no limit.
+// NewRateLimiter returns a limiter that starts measuring at the first record. A zero rate means no
+// limit.
 func NewRateLimiter(limit ops.Rate) *RateLimiter {
 	p := &RateLimiter{limiter: ratelimit.Limiter{Burst: ratelimit.UnlimitedBurst}, inBytes: limit.BytesPerSecond > 0}
 	p.limiter.SetRate(cmp.Or(limit.BytesPerSecond, limit.RecordsPerSecond, ratelimit.Unlimited))

@@ -1,4 +1,8 @@
-// Package recordio reads, writes and generates records for the commands that produce and consume.
+// Package recordio has the producer and the consumers that kctl's commands share, built on
+// franz-go. [Producer] writes to one topic, and times out when acknowledgements stop. [Read] reads
+// fixed offset ranges, and [Subscription] reads whole topics, optionally as a member of a consumer
+// group. Both consumers report partitions whose fetches keep failing. [Generator] and [RateLimiter]
+// produce test load.
 package recordio
 
 import (
@@ -23,7 +27,8 @@ const MaxRecordsBytes = 1 << 30
 
 const NoEnd = math.MaxInt64
 
-// OffsetRange is a half-open offset range of a partition. With NoEnd it includes future records.
+// OffsetRange is a half-open range of offsets in a partition. If End is NoEnd, it includes future
+// records.
 type OffsetRange struct {
 	Log       ops.PartitionLog
 	From, End int64
@@ -32,15 +37,16 @@ type OffsetRange struct {
 type ReadOptions struct {
 	Ranges    []OffsetRange
 	Isolation kgo.IsolationLevel
-	// OnIdle, if set, is called when no record has arrived for a while, with the number of spans that
-	// have records left. It is called at most twice: once with a number above 0, and once with 0.
+	// OnIdle, if set, is called when no record has arrived for IdleThreshold, with the number of
+	// ranges that have records left. It is called at most twice: once with a number above 0, and
+	// once with 0.
 	OnIdle func(unread int)
 }
 
-// IdleThreshold is the idle time before a hint is printed.
+// IdleThreshold is how long a command waits without progress before it prints a hint.
 const IdleThreshold = 3 * time.Second
 
-// recordHandler handles a record and says whether more are wanted.
+// recordHandler handles a record, and reports whether it wants more.
 type recordHandler func(*kgo.FetchPartition, *kgo.Record) (more bool, err error)
 
 // reader reads offset ranges of partitions until it has reached the end of each.
@@ -49,12 +55,12 @@ type reader struct {
 	cl         *kgo.Client
 	q          ReadOptions
 	stalls     *stallDetector
-	pending    map[ops.TopicPartition]*OffsetRange // not at their end yet; from is the next offset
+	pending    map[ops.TopicPartition]*OffsetRange // unfinished ranges; From is the next offset
 	handle     recordHandler
 	beforeWait func() error // called before waiting
 	idleSince  time.Time    // start of the idle period
-	// hintedEnd records that the callback OnIdle was called with 0 unread ranges, and hintedUnread
-	// that it was called with more.
+	// hintedEnd records that OnIdle was called with 0 unread ranges, and hintedUnread that it was
+	// called with more.
 	hintedEnd, hintedUnread bool
 	throttle                throttleWatch
 }
@@ -70,9 +76,9 @@ func (w *throttleWatch) throttledRecently() bool {
 	return time.Since(time.UnixMilli(w.at.Load())) < time.Second
 }
 
-// Read hands every record of the spans to the function each, in order within a partition. It
-// returns when all spans are read, or when that function wants no more. It fails if the fetches of
-// a span with an end keep failing for the client's timeout.
+// Read calls each for every record in the offset ranges, in order within a partition. It returns
+// when all ranges have been read, or when each wants no more records. It fails if the fetches for a
+// bounded range keep failing for the client's timeout.
 func Read(ctx context.Context, l *admin.Client, q ReadOptions, each recordHandler, beforeWait func() error) error {
 	r := &reader{l: l, q: q, pending: map[ops.TopicPartition]*OffsetRange{}, handle: each, beforeWait: beforeWait, idleSince: l.Session.Now()}
 	r.stalls = newStallDetector(l)
@@ -96,7 +102,7 @@ func Read(ctx context.Context, l *admin.Client, q ReadOptions, each recordHandle
 		kgo.FetchIsolationLevel(q.Isolation),
 		kgo.KeepRetryableFetchErrors(),
 		kgo.WithHooks(&r.throttle),
-		kgo.KeepControlRecords(), // they move the position; without them the end after a marker is never seen
+		kgo.KeepControlRecords(), // needed to reach an end that follows a transaction marker
 	)
 	if err != nil {
 		return exit.Usagef("%s", err)
@@ -177,16 +183,17 @@ func (r *reader) deliver(fetches kgo.Fetches) (more bool, err error) {
 	return more, err
 }
 
-// skipEmptyTails finishes spans that end in aborted transactions or in compacted or empty batches.
-// The client skips those silently, so skipEmptyTails fetches the remainder from the leader.
+// skipEmptyTails finishes the ranges that end in aborted transactions or in compacted or empty
+// batches. The client skips those silently, so skipEmptyTails fetches the remainder from the
+// leader.
 func (r *reader) skipEmptyTails(ctx context.Context) error {
-	if r.throttle.throttledRecently() { // that explains the silence, and more fetches would prolong it
+	if r.throttle.throttledRecently() { // more fetches would only prolong the throttling
 		return nil
 	}
 	leaders := currentLeaders{}
 	for tp, sp := range r.pending {
 		if sp.End == NoEnd || sp.End > sp.Log.End {
-			continue // records to come
+			continue // the range includes future records
 		}
 		next, err := r.skipEmpty(ctx, leaders, tp, *sp)
 		if err != nil {
@@ -199,8 +206,8 @@ func (r *reader) skipEmptyTails(ctx context.Context) error {
 	return nil
 }
 
-// currentLeaders remembers the leaders of the topics that it was asked for. It serves one pass over
-// a reader's partitions.
+// currentLeaders caches the partition leaders of each topic, for one pass over a reader's
+// partitions.
 type currentLeaders map[string][]ops.PartitionLog
 
 // find returns a partition with its leader. It reports false if the partition is gone.
@@ -219,8 +226,9 @@ func (c currentLeaders) find(ctx context.Context, l *admin.Client, tp ops.TopicP
 	return logs[tp.Partition], true, nil
 }
 
-// skipEmpty returns the first offset from sp.From on that holds a record, or the end. If the leader
-// is gone or refuses the fetch, it returns the offset that it has reached, and no error.
+// skipEmpty returns the first offset from sp.From onward that holds a record, or else the end of
+// the range. If the leader is unavailable or rejects the fetch, it returns the offset that it has
+// reached, and no error.
 func (r *reader) skipEmpty(ctx context.Context, leaders currentLeaders, tp ops.TopicPartition, sp OffsetRange) (int64, error) {
 	if sp.From >= sp.End {
 		return sp.From, nil
@@ -233,7 +241,7 @@ func (r *reader) skipEmpty(ctx context.Context, leaders currentLeaders, tp ops.T
 	return skipEmptyAtLeader(ctx, r.stalls, sp, r.q.Isolation)
 }
 
-// skipEmptyAtLeader is skipEmpty for a span whose Log names the current leader.
+// skipEmptyAtLeader is skipEmpty for a range whose Log names the current leader.
 func skipEmptyAtLeader(ctx context.Context, w *stallDetector, sp OffsetRange, isolation kgo.IsolationLevel) (int64, error) {
 	committed := isolation == kgo.ReadCommitted()
 	reader := logread.Reader{Send: logread.Retrying(w.l.Kafka), Committed: committed, MaxBytes: 4 << 20}
@@ -260,8 +268,9 @@ func skipEmptyAtLeader(ctx context.Context, w *stallDetector, sp OffsetRange, is
 	return next, nil
 }
 
-// explainNoRecords explains why no records arrive. The lack of records does not prove that the
-// reader is at the end of its partitions: a broker that throttles sends nothing either.
+// explainNoRecords calls OnIdle with the number of unread ranges once the reader is idle. Being
+// idle does not mean that the reader has reached the end of its partitions, because a broker that
+// throttles the client sends nothing either.
 func (r *reader) explainNoRecords(ctx context.Context) error {
 	now := r.l.Session.Now()
 	if r.q.OnIdle == nil || r.hintedEnd || now.Sub(r.idleSince) < IdleThreshold {

@@ -22,22 +22,23 @@ import (
 
 const (
 	pollTime = 250 * time.Millisecond
-	// stallExpiry is longer than the client's pause between two attempts. Only time shows that a
-	// partition without new records works again.
+	// stallExpiry is how long a partition must go without a fetch error before it counts as
+	// recovered. For a partition without new records, there is no other sign of recovery. It is
+	// longer than the client's retry backoff.
 	stallExpiry = 15 * time.Second
 )
 
-// stallDetector watches the partitions whose fetches keep failing, which a client library retries for ever
-// without a word. It needs a client with kgo.KeepRetryableFetchErrors.
+// stallDetector tracks the partitions whose fetches keep failing, which the client library would
+// retry silently and indefinitely. It requires a client with kgo.KeepRetryableFetchErrors.
 type stallDetector struct {
 	l            *admin.Client
 	failed       map[ops.TopicPartition]stall
-	lastRecordAt time.Time // of the last record
+	lastRecordAt time.Time // when the last record arrived
 	warned       time.Time
 	warning      string
 }
 
-// stall is a partition's failures since its last record.
+// stall describes a partition's fetch failures since its last record.
 type stall struct {
 	first, last time.Time
 	err         error
@@ -58,7 +59,7 @@ func (w *stallDetector) note(tp ops.TopicPartition, err error) {
 	w.failed[tp] = s
 }
 
-// poll waits a moment for records, or for an error that a retry does not cure.
+// poll waits up to pollTime for records, or for an error that is not retriable.
 func (w *stallDetector) poll(ctx context.Context, cl *kgo.Client) kgo.Fetches {
 	ctx, cancel := context.WithTimeout(ctx, pollTime)
 	defer cancel()
@@ -67,14 +68,16 @@ func (w *stallDetector) poll(ctx context.Context, cl *kgo.Client) kgo.Fetches {
 		if !w.takeErrors(fetches) || !fetches.Empty() || fetches.Err() != nil {
 			return fetches
 		}
-		// Each poll makes the client try again. The pause is short while other partitions deliver.
+		// Each poll makes the client retry. The backoff is short while other partitions are
+		// delivering records.
 		if !timeutil.Sleep(ctx.Done(), min(time.Since(w.lastRecordAt), pollTime)+time.Millisecond) {
 			return nil
 		}
 	}
 }
 
-// takeErrors notes and removes the errors that the client retries, and reports whether it found any.
+// takeErrors records the retriable errors and removes them from fetches. It reports whether it
+// found any.
 func (w *stallDetector) takeErrors(fetches kgo.Fetches) (found bool) {
 	for _, f := range fetches {
 		for _, t := range f.Topics {
@@ -90,7 +93,8 @@ func (w *stallDetector) takeErrors(fetches kgo.Fetches) (found bool) {
 				if p.Partition >= 0 { // otherwise the reader waits for a topic to be created
 					w.note(tp, p.Err)
 				}
-				// An id that stays unknown is that of a deleted topic, which never comes back.
+				// A topic ID that stays unknown belongs to a deleted topic, so retrying is
+				// pointless.
 				if !errors.Is(p.Err, kerr.UnknownTopicID) || w.failed[tp].length() < IdleThreshold {
 					t.Partitions[i].Err, found = nil, true
 				}
@@ -100,7 +104,7 @@ func (w *stallDetector) takeErrors(fetches kgo.Fetches) (found bool) {
 	return found
 }
 
-// stalledFor lists the partitions that have failed for a time, and still do.
+// stalledFor lists the partitions whose fetches have been failing for at least d, and still are.
 func (w *stallDetector) stalledFor(d time.Duration) (partitions []ops.TopicPartition) {
 	maps.DeleteFunc(w.failed, func(_ ops.TopicPartition, s stall) bool { return time.Since(s.last) > stallExpiry })
 	for tp, s := range w.failed {
@@ -112,8 +116,9 @@ func (w *stallDetector) stalledFor(d time.Duration) (partitions []ops.TopicParti
 	return partitions
 }
 
-// check warns of lasting failures. It ends the read if a partition whose end is awaited has failed
-// for the command's timeout, but lets the other partitions deliver their records first.
+// check warns about stalled partitions. It returns an error if a partition that must be read to its
+// end has been failing for the command's timeout, but lets the other partitions deliver their
+// records first.
 func (w *stallDetector) check(ctx context.Context, awaitsEnd func(ops.TopicPartition) bool) error {
 	overdue := slices.DeleteFunc(w.stalledFor(w.l.Timeout), func(tp ops.TopicPartition) bool { return !awaitsEnd(tp) })
 	if len(overdue) > 0 && time.Since(w.lastRecordAt) >= min(w.l.Timeout, IdleThreshold) {
@@ -125,7 +130,8 @@ func (w *stallDetector) check(ctx context.Context, awaitsEnd func(ops.TopicParti
 		w.warning = ""
 		return nil
 	}
-	// The brokers know the cause only after some seconds, so they are asked again, but ever more rarely.
+	// The brokers need a few seconds to learn the cause, so they are asked again, at increasing
+	// intervals.
 	if s := w.failed[stuck[0]]; s.last.Sub(w.warned) >= max(IdleThreshold, s.length()/2) {
 		if text := w.explain(ctx, stuck); text != w.warning {
 			w.l.Session.Warn("still retrying: %s", text)
@@ -147,8 +153,9 @@ func (w *stallDetector) explain(ctx context.Context, stuck []ops.TopicPartition)
 	return fmt.Sprintf("%s cannot be read: %s; run `kctl doctor` for a suggested fix", tp, cause)
 }
 
-// askLeader asks the first partition's leader why any of the partitions fails, because a fetch
-// response has only a code. The cause is empty if the broker does not say, as Kafka does not.
+// askLeader asks the first partition's leader why any of the partitions is failing, because a fetch
+// response has only an error code. The cause is empty if the broker does not report one; Apache
+// Kafka never does.
 func (w *stallDetector) askLeader(ctx context.Context, stuck []ops.TopicPartition) (_ ops.TopicPartition, cause string) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

@@ -24,25 +24,25 @@ import (
 	"github.com/karstlog/karst/internal/util/startoffsets"
 )
 
-// When a member commits its offsets.
+// The values of Subscription.Commit, which controls when a group member commits its offsets.
 const (
 	CommitEvery = "every" // after each batch that was written
 	CommitEnd   = "end"
 	CommitNone  = "none"
 )
 
-// ErrIdle ends a subscription that has had no record for its IdleTimeout time.
+// ErrIdle is returned by a subscription that has received no record for its IdleTimeout.
 var ErrIdle = errors.New("timed out waiting for records")
 
-// A Subscription reads topics, also partitions that appear later. In a group it begins at the
-// committed offsets, and commits only records that were written out.
+// A Subscription consumes topics, including partitions that are added later. In a group it starts
+// at the committed offsets, and commits only records that have been written to the output.
 type Subscription struct {
-	Options     []kgo.Opt  // they name what is read
+	Options     []kgo.Opt  // select the topics to consume
 	Group       string     // empty: none
 	Commit      string     // default: CommitEvery
 	Start       kgo.Offset // of partitions without a committed offset
 	Isolation   kgo.IsolationLevel
-	Until       []ops.PartitionLog // a member stops at the ends of these; nil: never
+	Until       []ops.PartitionLog // a member stops at these end offsets; nil: never
 	IdleTimeout time.Duration      // 0: no limit
 }
 
@@ -55,21 +55,21 @@ type subscriber struct {
 	handle recordHandler
 	stalls *stallDetector
 	hinted bool
-	logs   map[ops.TopicPartition]ops.PartitionLog // as they were at the beginning; nil: no end
+	logs   map[ops.TopicPartition]ops.PartitionLog // the logs at startup; nil if there is no end
 	mu     struct {
 		sync.Mutex
 		assigned map[ops.TopicPartition]bool // true once its start position is known
 		joined   bool
 	}
-	next      map[ops.TopicPartition]int64 // the offset after the last one read, or the group's
-	skipped   map[ops.TopicPartition]bool  // no record has led to next; see skipEmptyTails
+	next      map[ops.TopicPartition]int64 // the next offset to read, initially the committed one
+	skipped   map[ops.TopicPartition]bool  // next advanced without a record; see skipEmptyTails
 	beyondEnd map[ops.TopicPartition]bool  // the committed offset was beyond the end; see rewindBeyondEnd
 	idleSince time.Time
 
 	missedRecords bool // see errRecordsDeleted
 }
 
-// Read hands every record to the function each, until that wants no more.
+// Read calls each for every record, until each wants no more records or the subscription ends.
 func (q Subscription) Read(ctx context.Context, l *admin.Client, each recordHandler) (err error) {
 	r := &subscriber{
 		Subscription: q, s: l.Session, l: l, handle: each, idleSince: l.Session.Now(), stalls: newStallDetector(l),
@@ -92,7 +92,7 @@ func (q Subscription) Read(ctx context.Context, l *admin.Client, each recordHand
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 		defer cancel()
 		if err := r.commitLast(ctx); err != nil {
-			return fmt.Errorf("failed to commit offsets: %w", err) // not hidden behind the interrupt
+			return fmt.Errorf("failed to commit offsets: %w", err) // takes precedence over the interrupt
 		}
 		if !r.started() {
 			r.s.Warn("stopped while joining group %s, so the group's initial offsets were not committed; if the "+
@@ -218,7 +218,8 @@ func (r *subscriber) run(ctx context.Context) error {
 
 func (r *subscriber) awaitsEnd(tp ops.TopicPartition) bool { return r.next[tp] < r.logs[tp].End }
 
-// deliver writes records. At the record limit it rewinds the client to just after the last one.
+// deliver passes the fetched records to the handler. If the handler wants no more, deliver rewinds
+// the client to just after the last record that was handled.
 func (r *subscriber) deliver(fetches kgo.Fetches) (more bool, err error) {
 	recordops.RestoreTimestamps(fetches)
 	err = PollError(r.s, fetches)
@@ -269,7 +270,7 @@ func (r *subscriber) skipEmptyTails(ctx context.Context) error {
 		}
 		start, err := logread.Reader{Send: logread.Retrying(r.l.Kafka)}.Offset(ctx, leader, logread.Start)
 		if err != nil {
-			start = g.Start // the next silence asks again
+			start = g.Start // retried after the next empty poll
 		}
 		r.noteDeleted(tp, start)
 		rest := OffsetRange{Log: leader, From: max(r.next[tp], start), End: g.End}
@@ -332,7 +333,8 @@ func (r *subscriber) finished() bool {
 	return r.mu.joined
 }
 
-// checkIdle explains a long wait for records, and ends one that is too long.
+// checkIdle prints a hint after a long wait for records, and returns ErrIdle once the idle timeout
+// has expired.
 func (r *subscriber) checkIdle() error {
 	idle := r.s.Now().Sub(r.idleSince)
 	if r.IdleTimeout > 0 && idle >= r.IdleTimeout {

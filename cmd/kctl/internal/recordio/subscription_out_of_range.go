@@ -10,12 +10,15 @@ import (
 	"github.com/karstlog/karst/internal/ops"
 )
 
-// A client whose position falls below the log start offset goes on without a word, as Kafka's do.
+// If the client's position falls below the log start offset, it silently skips ahead, as Kafka's
+// clients do. This file detects and reports offsets that are out of range.
 
-// errRecordsDeleted ends a subscription that could not read all that its partitions had at the beginning.
+// errRecordsDeleted is returned by a subscription if records that existed when it started were
+// deleted before it could read them.
 var errRecordsDeleted = errors.New("the output is incomplete: records were deleted before they could be read")
 
-// noteDeleted says which offsets the member has missed, if the log now starts after its position.
+// noteDeleted warns about the offsets that the member has missed, if the log now starts after its
+// position.
 func (r *subscriber) noteDeleted(tp ops.TopicPartition, logStart int64) {
 	at, known := r.next[tp]
 	if logStart <= at {
@@ -39,7 +42,8 @@ func (r *subscriber) rewindBeyondEnd(ctx context.Context, topics []string) error
 	if !slices.ContainsFunc(r.Until, func(g ops.PartitionLog) bool { return r.next[g.TopicPartition] > g.End }) {
 		return nil
 	}
-	// An offset is valid if it is only behind an open transaction, or newer than r.Until.
+	// An offset beyond r.Until is still valid if an open transaction held that end back, or if the
+	// log has grown since then.
 	logs, err := r.l.Logs(ctx, topics, kgo.ReadUncommitted())
 	r.beyondEnd = map[ops.TopicPartition]bool{}
 	for _, g := range logs {

@@ -16,7 +16,8 @@ type copyResult struct {
 	status string
 }
 
-// copyCommand has no --registry, and ignores KCTL_REGISTRY: during a move, that names the source.
+// copyCommand returns `kctl schema copy`. The command has no --registry flag and ignores
+// KCTL_REGISTRY, because during a migration that variable points to the source registry.
 func copyCommand(s *ui.Session) *cli.Command {
 	return cmdline.Destructive.Command(&cli.Command{
 		Name: "copy", Usage: "copy another schema registry into the built-in registry, preserving ids",

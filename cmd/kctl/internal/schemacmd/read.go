@@ -110,8 +110,8 @@ func (r registry) subjects(ctx context.Context, prefix string, deleted bool) (ro
 	if err != nil {
 		return nil, err
 	}
-	// This bulk call only saves one request for each subject, so its error is ignored. Other
-	// registries lack the call, or truncate its answer.
+	// This bulk call only saves one request per subject, so its error is ignored. Other registries
+	// do not implement the call, or truncate its response.
 	some, _ := r.Schemas(ctx, state.Filter{Prefix: prefix, LatestOnly: true})
 	latest := map[string]state.Version{}
 	for _, v := range some {
@@ -122,7 +122,7 @@ func (r registry) subjects(ctx context.Context, prefix string, deleted bool) (ro
 			rows = append(rows, row{v, "live"})
 		} else if next, err := r.latest(ctx, name); err == nil {
 			rows = append(rows, next)
-		} else if schemaops.Code(err) != state.CodeNoSubject { // else it has just been removed
+		} else if schemaops.Code(err) != state.CodeNoSubject { // otherwise it was just deleted
 			return rows, err
 		}
 	}

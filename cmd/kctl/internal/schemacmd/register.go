@@ -91,8 +91,9 @@ func register(s *ui.Session, c *cli.Context) (row, error) {
 	})
 }
 
-// classifyMissingReference gives err the status NotFound if it calls a schema invalid whose reference does
-// not exist. The registry has one error code for all faults of a schema.
+// classifyMissingReference gives err the exit status NotFound if the registry rejected a schema
+// because one of its references does not exist. The registry uses one error code for every kind of
+// invalid schema.
 func (r registry) classifyMissingReference(ctx context.Context, rejected state.Schema, err error) error {
 	if status, _ := exit.Classify(err); status != exit.Usage {
 		return err
@@ -165,7 +166,7 @@ func printCheckResult(s *ui.Session, p *output.Printer, r checkResult) error {
 	for _, warning := range r.Warnings {
 		s.Warn("%s", ui.Printable(warning))
 	}
-	lines := r.Reasons // the error then has the sentence
+	lines := r.Reasons // the returned error carries the summary
 	if len(lines) == 0 {
 		lines = []string{r.Text}
 	}

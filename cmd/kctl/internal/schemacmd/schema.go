@@ -1,4 +1,6 @@
-// Package schemacmd implements `kctl schema`.
+// Package schemacmd implements `kctl schema`, which manages the subjects, schemas and settings of a
+// schema registry. Through package schemaops, it works with Karst's built-in registry or, with
+// --registry, with any compatible registry.
 package schemacmd
 
 import (
@@ -45,7 +47,7 @@ func versionFlag(usage string) cli.Flag { return &cli.StringFlag{Name: "version"
 type registry struct {
 	*schemaops.Client
 	conn     *admin.Client
-	external bool // the command names it by a URL, and uses no broker
+	external bool // addressed by URL, so no broker is used
 }
 
 // open connects to the schema registry. It contacts no broker if the command gives the
@@ -92,7 +94,7 @@ func versionOf(c *cli.Context) (int32, error) {
 	return schemaops.ParseVersion(c.String("version"))
 }
 
-// idOf reads --id, and gives 0 without it.
+// idOf reads --id, and returns 0 if the flag is absent.
 func idOf(c *cli.Context) (int32, error) {
 	id := c.Int64("id")
 	if c.IsSet("id") && (id < 1 || int64(int32(id)) != id) {
@@ -101,7 +103,7 @@ func idOf(c *cli.Context) (int32, error) {
 	return int32(id), nil
 }
 
-// nilIfZero returns n, or nil for 0, which means that the registry has not given the number.
+// nilIfZero returns n, or nil if n is 0, which means that the registry did not report the number.
 func nilIfZero(n int32) any {
 	if n == 0 {
 		return nil

@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/internal/schema/registry/state"
 )
 
-// settings are those of a subject, a context or the registry, after a command.
+// settings holds the settings of a subject, a context or the whole registry after a command.
 type settings struct {
 	schemaops.Settings
 	subject string

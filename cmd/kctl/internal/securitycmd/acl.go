@@ -81,8 +81,8 @@ func ifExistsFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "if-exists", Usage: "succeed if there is nothing to delete"}
 }
 
-// ignoreIfAbsent returns err, or nil if it says that there is nothing to delete and --if-exists
-// allows that.
+// ignoreIfAbsent returns nil if err is a not-found error and --if-exists is set. Otherwise it
+// returns err.
 func ignoreIfAbsent(c *cli.Context, err error) error {
 	if c.Bool("if-exists") && exit.IsNotFound(err) {
 		return nil
@@ -169,7 +169,7 @@ func aclCreate(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	rows, err := changeACLs(l, c, wanted, true) // also the known ones: the list may come from a broker that lags
+	rows, err := changeACLs(l, c, wanted, true) // include existing ones: the list may be stale
 	for i, row := range rows {
 		if have[row.Binding] && err == nil {
 			rows[i].status = "unchanged"
@@ -277,7 +277,7 @@ func aclCheck(s *ui.Session, c *cli.Context) ([]kctlmsg.ACLDecision, error) {
 		return nil, exit.Usagef("--member-of requires a group name")
 	}
 	for _, group := range c.StringSlice("member-of") {
-		// A directory's names have commas, as in CN=staff,OU=groups.
+		// LDAP group names contain commas, as in CN=staff,OU=groups.
 		if strings.Contains(group, ",") && !strings.Contains(group, "=") && !strings.HasPrefix(group, acl.GroupPrefix) ||
 			strings.Count(group, acl.GroupPrefix) > 1 {
 			return nil, exit.Usagef("--member-of accepts a single group; repeat the flag for more groups, or use "+
@@ -291,7 +291,7 @@ func aclCheck(s *ui.Session, c *cli.Context) ([]kctlmsg.ACLDecision, error) {
 	defer closeClient()
 	d, err := kctlmsg.CheckACL.Call(ctx, l.Kafka, q)
 	if err = cmp.Or(err, d.Err()); err != nil {
-		return nil, &exit.Error{ // not exit.Denied, which would read as the answer
+		return nil, &exit.Error{ // exit.Denied would look like the check's result
 			Status: exit.Failed, Text: "cannot query the authorizer", Err: err,
 			Advice: "this command requires a recent Karst broker and the Describe permission on the cluster; `kctl " +
 				"acl list` also works with Apache Kafka",

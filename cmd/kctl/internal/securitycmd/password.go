@@ -95,7 +95,8 @@ func passwordFileExists(file string) error {
 	}
 }
 
-// checkPasswordFile fails where newPassword would, but writes nothing and does not read stdin.
+// checkPasswordFile returns the error that newPassword would return, but writes nothing and does
+// not read stdin.
 func checkPasswordFile(s *ui.Session, c *cli.Context) error {
 	file := c.String("password-file")
 	if file == "" || file == "-" {

@@ -48,7 +48,8 @@ func userRevoke(s *ui.Session, c *cli.Context) ([]userRow, error) {
 	return revokedRows(userRow{name: name, status: status}, revocation), err
 }
 
-// revokedRows gives a user the status "partial" if a broker can still serve its logins.
+// revokedRows returns the row for a revoked or deleted user. The status is "partial" if a broker
+// may still accept the user's connections or sessions.
 func revokedRows(u userRow, revocation ops.Revocation) []userRow {
 	if !revocation.Complete() {
 		u.status = "partial"

@@ -120,7 +120,8 @@ func tokenColumns() []output.Column[token] {
 	}
 }
 
-// principalOrNull returns nil in place of the caller, whose name a dry run does not learn.
+// principalOrNull returns a principal's name, or nil for the zero principal. That represents the
+// caller, whose name is unknown in a dry run.
 func principalOrNull(p kadm.Principal) any {
 	if p == (kadm.Principal{}) {
 		return nil
@@ -164,7 +165,7 @@ func tokenCreate(s *ui.Session, c *cli.Context) (t token, err error) {
 	t.Renewers, t.Owner = req.Renewers, *cmp.Or(req.Owner, &kadm.Principal{})
 	t.status, err = l.Run(c, ops.Change{
 		DryRun: func(ctx context.Context) error {
-			_, err := l.Admin.DescribeDelegationTokens(ctx) // refused too if tokens are off, or not for this login
+			_, err := l.Admin.DescribeDelegationTokens(ctx) // also fails if tokens are disabled or not allowed
 			return err
 		},
 		Apply: func(ctx context.Context) (err error) {

@@ -214,8 +214,8 @@ func userSetPassword(s *ui.Session, c *cli.Context) ([]userRow, error) {
 // passwordSource reads, generates or asks for a new password.
 type passwordSource = func() (string, error)
 
-// storePassword runs the change that plan makes for the credentials and the password that the flags
-// ask for.
+// storePassword sets a user's password. It derives the credentials and the password from the flags,
+// passes them to plan, and runs the resulting change.
 func storePassword(s *ui.Session, c *cli.Context, on ops.Client, u userRow,
 	plan func(ops.Credentials, passwordSource) (ops.Change, error),
 ) (_ []userRow, err error) {
@@ -229,7 +229,7 @@ func storePassword(s *ui.Session, c *cli.Context, on ops.Client, u userRow,
 		}
 		password, err := newPassword(s, c)
 		if c.Bool("generate") && c.String("password-file") == "" {
-			u.generated = password // also after an error: one mechanism may have it already
+			u.generated = password // even after an error: one mechanism may already use it
 		}
 		sent = err == nil
 		return password, err

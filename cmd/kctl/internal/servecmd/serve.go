@@ -1,4 +1,5 @@
-// Package servecmd implements `kctl serve`.
+// Package servecmd implements `kctl serve`, which runs a broker. It converts the flags to broker
+// settings, and leaves the startup to package launch.
 package servecmd
 
 import (

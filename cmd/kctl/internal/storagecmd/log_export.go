@@ -19,8 +19,9 @@ import (
 	"github.com/karstlog/karst/storage/inspect"
 )
 
-// export prints those records of a partition's directory that have the wanted outcome, as `kctl
-// produce --input jsonl` reads them. It says on stderr what else the log holds.
+// export prints the records in a partition directory that have the wanted transaction outcome, in
+// the format that `kctl produce --input jsonl` reads. It reports on stderr what else the log
+// contains.
 func (d *dumper) export(dir string, want inspect.TxnOutcome) error {
 	if info, err := vfs.OS().Stat(dir); err == nil && !info.IsDir() {
 		return exit.Usagef("specify the partition directory instead of a file, because a transaction may end in another file")
@@ -31,7 +32,7 @@ func (d *dumper) export(dir string, want inspect.TxnOutcome) error {
 	}
 	tp := cmp.Or(files.PartitionOf(path), files.PartitionOfSuffixedDir(path))
 	counts, from, deleted := map[inspect.TxnOutcome]int{}, d.from, false
-	if !d.hasFrom { // a segment still holds the records that a trim has deleted
+	if !d.hasFrom { // segments may still contain trimmed records
 		if from, err = commitlog.ReadAgreedStartOffline(vfs.OS(), dir); err != nil {
 			return err
 		}
@@ -84,7 +85,7 @@ func (d *dumper) export(dir string, want inspect.TxnOutcome) error {
 
 func (d *dumper) printExported(r *kgo.Record) error {
 	line := string(recordops.AppendJSON(nil, r, false))
-	if d.s.OutTTY { // elsewhere every byte must stay
+	if d.s.OutTTY { // redirected output must be byte-exact
 		line = ui.Printable(line)
 	}
 	_, err := d.s.Out.WriteString(line + "\n")

@@ -1,4 +1,6 @@
-// Package storagecmd implements `kctl log` and `kctl storage`, which work on a broker's files.
+// Package storagecmd implements `kctl log` and `kctl storage`, which dump, verify, repair and
+// import log files directly, without a running broker. They read the files of both Karst and Apache
+// Kafka, mostly through package inspect.
 package storagecmd
 
 import (
@@ -245,19 +247,21 @@ func partitionDirs(fs vfs.FS, root string) ([]string, error) {
 	return append(out, state.MissingDirs()...), nil
 }
 
-// checkNotInUse fails if a broker is using the directory, because writes in progress would look torn.
+// checkNotInUse returns an error if a broker is using the directory, because writes in progress
+// would look like torn writes.
 func checkNotInUse(fs vfs.FS, root string) error {
 	lock, err := fs.Lock(filepath.Join(root, ".lock"))
 	if errors.Is(err, vfs.ErrLocked) {
 		return &exit.Error{Status: exit.Precondition, Text: root + " is in use by a running broker", Advice: "stop the broker first"}
 	}
 	if err != nil {
-		return nil // not ours to lock (read-only): look anyway
+		return nil // cannot lock (read-only?), so continue unlocked
 	}
 	return lock.Close()
 }
 
-// rejectOnWindows stops the commands that change log files: Windows neither syncs directories nor renames open files.
+// rejectOnWindows fails the commands that change log files, because Windows can neither sync
+// directories nor rename open files.
 func rejectOnWindows(c *cli.Context) error {
 	if runtime.GOOS == "windows" && !c.Bool("dry-run") {
 		return &exit.Error{Status: exit.Usage, Text: "log files cannot be changed on Windows", Advice: "use WSL or the container image"}

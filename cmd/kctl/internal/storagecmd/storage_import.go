@@ -113,7 +113,7 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 	switch {
 	case plan == nil:
 		return nil, err
-	case err == nil && c.Bool("dry-run") && c.IsSet("data"): // without it, people preview `serve --import`
+	case err == nil && c.Bool("dry-run") && c.IsSet("data"): // without --data, this previews `serve --import`
 		return plan.Found.Topics, checkEmptyDir(to)
 	case err != nil || c.Bool("dry-run"):
 		return plan.Found.Topics, err
@@ -140,7 +140,7 @@ func serveCommandLine(c *cli.Context, logDir string) string {
 	return line
 }
 
-// checkEmptyDir fails unless the directory for the copy is empty or absent.
+// checkEmptyDir returns an error unless the destination directory is empty or does not exist.
 func checkEmptyDir(to string) error {
 	old, err := os.ReadDir(to)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -194,7 +194,7 @@ func importDir(c *cli.Context, plan *kafkaimport.Plan, from, to string) error {
 			}
 		case !e.IsDir() && name == "meta.properties":
 			if err = copyFile(source, target); errors.Is(err, fs.ErrExist) {
-				err = nil // of the first directory: all are of one cluster and node
+				err = nil // keep the first: all have the same cluster and node ID
 			}
 		case !e.IsDir() && (name == "log-start-offset-checkpoint" || name == "cleaner-offset-checkpoint"):
 			err = mergeCheckpoint(source, target)
@@ -241,8 +241,8 @@ func copyDir(c *cli.Context, from, to string, mode fs.FileMode) error {
 	return vfs.OS().SyncDir(to)
 }
 
-// copyFile copies a file and keeps its modification time. It makes no hard link, because the broker
-// goes on writing to the last segment, and Kafka's files must stay unchanged.
+// copyFile copies a file and preserves its modification time. It does not use a hard link, because
+// the broker continues to append to the last segment, and Kafka's files must stay unchanged.
 func copyFile(from, to string) (err error) {
 	in, err := os.Open(from)
 	if err != nil {

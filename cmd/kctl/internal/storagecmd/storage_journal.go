@@ -15,9 +15,9 @@ import (
 	"github.com/karstlog/karst/storage/journal"
 )
 
-// pendingJournals returns the log directories that have a journal to replay, and the damage in
-// those journals. It looks where the partitions are, and also where the last one may have been
-// deleted.
+// pendingJournals returns the log directories that have a journal to replay, and the corrupt ranges
+// in those journals. It searches the parents of the partition directories, and also the directories
+// on the command line, whose last partition may have been deleted.
 func pendingJournals(c *cli.Context, partitions []string) (roots []string, corruption []repairedRange, err error) {
 	var all []string
 	for _, dir := range partitions {
@@ -53,7 +53,8 @@ func pendingJournals(c *cli.Context, partitions []string) (roots []string, corru
 	return roots, corruption, nil
 }
 
-// notePendingJournals tells that the segments, which the command reads, may not have all records.
+// notePendingJournals notifies the user that the segments, which are all that the command reads,
+// may be missing records that are still in a journal.
 func notePendingJournals(s *ui.Session, roots []string) {
 	for _, root := range roots {
 		s.Info("%s has a journal (write-ahead log) that has not been replayed, so its partitions may be missing "+
@@ -61,8 +62,9 @@ func notePendingJournals(s *ui.Session, roots []string) {
 	}
 }
 
-// repairJournals replays the journals that a crash has left, and returns their damage. That loses
-// nothing, so it asks only if there is damage. A dry run replays nothing.
+// repairJournals replays the journals that a crash has left behind, and returns their corrupt
+// ranges. Replaying an intact journal loses nothing, so it asks for confirmation only if a journal
+// is corrupt. A dry run replays nothing.
 func repairJournals(s *ui.Session, c *cli.Context, partitions []string) ([]repairedRange, error) {
 	roots, corruption, err := pendingJournals(c, partitions)
 	if err != nil || c.Bool("dry-run") {

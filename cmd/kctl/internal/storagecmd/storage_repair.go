@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/storage/inspect"
 )
 
-// repairedRange is a damaged range of a log that the repair has given up, with the partition's
+// repairedRange is a corrupt range of a log that the repair discards, with the partition's
 // directory.
 type repairedRange struct {
 	dir string
@@ -101,7 +101,7 @@ func storageRepair(s *ui.Session, c *cli.Context) ([]repairedRange, error) {
 	return found, err
 }
 
-// lossesOf describes what a repair of the ranges gives up.
+// lossesOf describes the records that a repair of the ranges discards.
 func lossesOf(ranges []repairedRange) (losses []string) {
 	for _, r := range ranges {
 		loss := fmt.Sprintf("at most %s will be discarded (offsets %d to %d)",

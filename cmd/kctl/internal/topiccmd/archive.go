@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// archiveOf returns a topic's figures for tiering and backup, or nil if its settings turn on
-// neither. If the brokers do not report the figures, they are -1.
+// archiveOf returns a topic's tiering and backup status, or nil if the topic is neither tiered nor
+// backed up. Values that the brokers do not report are -1.
 func archiveOf(ctx context.Context, l *admin.Client, topic string, configs []ops.ConfigRow) *kctlmsg.ArchivedTopic {
 	on := func(key string) bool {
 		return slices.ContainsFunc(configs, func(r ops.ConfigRow) bool {

@@ -80,7 +80,7 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 	settings := map[string]string{} // the same for all new topics
 	status, err := l.Run(c, l.TopicCreation(topics, func(t ops.TopicOutcome) error {
 		switch {
-		case errors.Is(t.Err, kerr.TopicAlreadyExists) && c.Bool("if-not-exists"): // it need not be what was asked for
+		case errors.Is(t.Err, kerr.TopicAlreadyExists) && c.Bool("if-not-exists"): // its settings may differ from the request
 			rows = append(rows, change{topic: t.Topic, action: "create", status: ops.Unchanged})
 		case errors.Is(t.Err, kerr.InvalidReplicaAssignment):
 			return exit.Wrap("topic "+t.Topic, assignmentError(ctx, l, t.Err, template))
@@ -104,7 +104,7 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 	return withStatus(rows, status), err
 }
 
-// withStatus gives the status of a change to the rows that have none of their own.
+// withStatus sets the status of the rows that do not have one yet.
 func withStatus(rows []change, status string) []change {
 	for i := range rows {
 		rows[i].status = cmp.Or(rows[i].status, status)
@@ -112,8 +112,8 @@ func withStatus(rows []change, status string) []change {
 	return rows
 }
 
-// assignmentError gives a refused assignment the status NotFound if it names an unknown broker.
-// Kafka has one error code for all faults of an assignment.
+// assignmentError gives a rejected replica assignment the exit status NotFound if it names an
+// unknown broker. Kafka uses one error code for every kind of invalid assignment.
 func assignmentError(ctx context.Context, l *admin.Client, rejection error, t kmsg.CreateTopicsRequestTopic) error {
 	var brokers []int32
 	for _, a := range t.ReplicaAssignment {
@@ -125,7 +125,7 @@ func assignmentError(ctx context.Context, l *admin.Client, rejection error, t km
 	return rejection
 }
 
-// configHint adds a spelling suggestion to the error about a refused setting.
+// configHint adds a spelling suggestion to the error about a rejected setting.
 func configHint(err error, given []kmsg.CreateTopicsRequestTopicConfig) error {
 	for _, g := range given {
 		if _, known := config.Lookup(config.ScopeTopic, g.Name); !known && err != nil {

@@ -139,8 +139,8 @@ func deletionRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRe
 	return plan, err
 }
 
-// checkWholeNameMatch refuses a pattern that is written for whole names, as Kafka's tool and rpk
-// read it, if it has selected a topic by a part of its name.
+// checkWholeNameMatch returns an error if a pattern appears to be written for whole names, as
+// Kafka's tool and rpk interpret it, but has selected a topic by only part of its name.
 func checkWholeNameMatch(pattern string, topics []kmsg.MetadataResponseTopic) error {
 	re, badPattern := regexp.Compile(pattern)
 	parsed, badSyntax := syntax.Parse(pattern, syntax.Perl)

@@ -305,7 +305,7 @@ func (d topicDetail) printConfigs(p *output.Printer) error {
 	return output.PrintRows(p, configview.ConfigColumns(), d.configs)
 }
 
-// configsMissing says why the settings are unknown, or returns "".
+// configsMissing returns the reason why the settings are unknown, or "" if they are known.
 func (d topicDetail) configsMissing() string {
 	switch {
 	case d.configsErr == nil:
@@ -329,7 +329,7 @@ func (d topicDetail) printConfigLines(p *output.Printer) {
 	}
 }
 
-// maxListedPartitions is how many partitions the overview of a topic has without -o wide.
+// maxListedPartitions is the number of partitions that a topic's overview lists without -o wide.
 const maxListedPartitions = 12
 
 func (d topicDetail) printSomePartitions(p *output.Printer, columns []output.Column[partitionDetail]) error {
@@ -412,8 +412,8 @@ func partitionColumns(now time.Time) []output.Column[partitionDetail] {
 	}
 }
 
-// retentionText says how long a topic with these settings keeps records. It is empty if the user may
-// not see the settings.
+// retentionText describes how long a topic with these settings retains records. It is empty if the
+// user is not authorized to see the settings.
 func retentionText(settings map[string]string) string {
 	policy, known := settings["cleanup.policy"]
 	if !known {

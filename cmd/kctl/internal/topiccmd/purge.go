@@ -52,9 +52,9 @@ func topicPurge(ctx context.Context, l *admin.Client, c *cli.Context) ([]change,
 	return append(rows, unchangedRows(missing, "purge")...), nil
 }
 
-// chosenDeleted returns the deleted topics to purge, and the names that are neither topics nor
-// deleted topics. The name of an existing topic stands only for that topic, so that removing one
-// that a producer has created again does not erase the original.
+// chosenDeleted returns the deleted topics to purge, and the names that match neither an existing
+// nor a deleted topic. The name of an existing topic refers only to that topic, so that purging a
+// topic that a producer has recreated does not erase the original.
 func chosenDeleted(l *admin.Client, c *cli.Context, cluster *archiveops.Client, absent []string,
 ) (deleted []kctlmsg.DeletedTopic, missing []string, _ error) {
 	list, err := matchingDeleted(c, cluster)

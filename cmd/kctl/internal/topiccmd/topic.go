@@ -1,4 +1,6 @@
-// Package topiccmd implements `kctl topic`.
+// Package topiccmd implements `kctl topic`, which lists, describes, creates, alters, trims, deletes
+// and restores topics. Besides a topic's metadata and settings, it reports the topic's size, its
+// upload status, and the producers and groups that use it.
 package topiccmd
 
 import (
@@ -51,7 +53,7 @@ type topicRow struct {
 	size            int64 // -1: unknown
 	leaderless      int
 	underReplicated int
-	stale           bool // the last two may be out of date
+	stale           bool // the two counts above may be out of date
 	cleanup         *string
 	usage           *ops.Usage // only in `topic list`, if the output needs it
 }
@@ -140,9 +142,9 @@ func listTopics(s *ui.Session, c *cli.Context) ([]topicRow, error) {
 	return listRows(ctx, l, c, topics)
 }
 
-// runningReassignments asks for the running moves, which may be why a replica is out of sync. If the
-// user lacks the permission to ask, or if there is no controller, all replicas that are out of
-// sync count as under-replicated.
+// runningReassignments returns the running reassignments, which may explain why a replica is out of
+// sync. If the user is not authorized to list them, or if there is no controller, every out-of-sync
+// replica counts as under-replicated.
 func runningReassignments(ctx context.Context, l *admin.Client,
 ) map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse {
 	ctx, cancel := context.WithTimeout(ctx, min(l.Timeout/4, time.Second))
@@ -179,7 +181,7 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 			name: *t.Topic, id: ops.TopicID(t.TopicID), internal: t.IsInternal,
 			partitions: len(t.Partitions), cleanup: cleanup[*t.Topic],
 		}
-		row.stale = outdated // or the metadata takes a silent broker for alive
+		row.stale = outdated // also stale if a replica's broker is unresponsive
 		for _, p := range partitionops.WithReassignments(partitionops.PartitionsIn([]kmsg.MetadataResponseTopic{t}), moving) {
 			row.stale = row.stale || slices.ContainsFunc(p.Replicas, isUnresponsive)
 			if p.Leader < 0 {
@@ -267,12 +269,13 @@ func chosenTopics(ctx context.Context, l *admin.Client, c *cli.Context) ([]kmsg.
 	return found, missing, nil
 }
 
-// change is one line of what a command did or, with --dry-run, would do.
+// change is one output row of a command that changes topics, or that would change them without
+// --dry-run.
 type change struct {
 	topic   string
 	action  string        // create, delete, ...
 	status  string        // done, planned, unchanged
-	details output.Object // action's own keys
+	details output.Object // keys specific to the action
 	clients *topicClients // of a topic that is deleted
 }
 

@@ -88,7 +88,7 @@ func topicTrim(s *ui.Session, c *cli.Context) ([]trimRow, error) {
 	return rows, err
 }
 
-// trimPosition reads --before and --before-offset as the position where the log shall begin.
+// trimPosition parses --before or --before-offset as the position of the new log start offset.
 func trimPosition(s *ui.Session, c *cli.Context) (ops.Position, error) {
 	before, offset := c.String("before"), c.String("before-offset")
 	if (before == "") == (offset == "") {

@@ -133,7 +133,7 @@ func warnOfUnknownUsage(l *admin.Client, usage map[string]*ops.Usage) {
 	}
 }
 
-// topicClients holds the usage of a topic with the names of its groups and producers.
+// topicClients holds the usage of a topic, with the names of its groups and producers.
 type topicClients struct {
 	topic     string
 	usage     *ops.Usage
@@ -174,8 +174,8 @@ func clientsColumns[T any](of func(T) *topicClients) []output.Column[T] {
 	return columnsOf(cols, of)
 }
 
-// print prints the last write, and a line for each producer and group. It is not for the output of
-// --partitions or --configs, whose lines scripts count.
+// print prints the time of the last write, and a line for each producer and group. It is not used
+// with --partitions or --configs, because scripts count the lines of that output.
 func (c *topicClients) print(p *output.Printer, now time.Time, writable bool) {
 	if why := c.usage.LastWriteMissing; why != "" {
 		fmt.Fprintln(p.W, "last write: unknown:", ui.Printable(why))
@@ -190,7 +190,8 @@ func (c *topicClients) print(p *output.Printer, now time.Time, writable bool) {
 	printList(p, "group", c.usage.Groups, ops.GroupText, c.usage.GroupsMissing, "none")
 }
 
-// maxListedClients is how many producers or groups a topic's overview has without -o wide.
+// maxListedClients is the number of producers or groups that a topic's overview lists without -o
+// wide.
 const maxListedClients = 10
 
 // printList prints a line for each item. missing has the reasons why the list may be incomplete, and

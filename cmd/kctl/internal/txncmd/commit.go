@@ -58,7 +58,8 @@ func txnCommit(s *ui.Session, c *cli.Context) ([]txnResult, error) {
 	return endInPartition(ctx, c, l, commitMarker)
 }
 
-// marker is one of the two ways to end a transaction; its value is the word for the result.
+// marker is the type of a transaction marker: commit or abort. Its value is the status word that
+// the command prints.
 type marker health.TxnOutcome
 
 const (
@@ -96,7 +97,8 @@ func endInPartition(ctx context.Context, c *cli.Context, l *admin.Client, m mark
 	return m.result(what, status), err
 }
 
-// result returns the result of a command, with the marker's word for "done".
+// result returns the output of a command, with "committed" or "aborted" in place of the status
+// "done".
 func (m marker) result(what, status string) []txnResult {
 	if status == ops.Done {
 		status = string(m)
@@ -119,9 +121,9 @@ func (m marker) write(ctx context.Context, l *admin.Client, p txnops.Producer) e
 	return err
 }
 
-// checkMarkerAllowed refuses a marker that contradicts the coordinator's decision, and a commit of
-// a transaction that the coordinator has yet to decide. It returns what the coordinator knows about
-// the transaction.
+// checkMarkerAllowed rejects a marker that contradicts the coordinator's decision, and a commit of
+// a transaction that the coordinator has yet to decide. It returns a description of what the
+// coordinator knows about the transaction.
 func checkMarkerAllowed(ctx context.Context, l *admin.Client, p txnops.Producer, m marker) (string, error) {
 	hanging, err := txnops.FindHanging(ctx, l.Ops(), []string{p.Topic})
 	i := slices.IndexFunc(hanging, func(h txnops.Producer) bool {

@@ -1,4 +1,5 @@
-// Package txncmd implements `kctl txn`.
+// Package txncmd implements `kctl txn`, which lists and describes transactions and producers, and
+// finds, aborts and commits hanging transactions. The queries are in package txnops.
 package txncmd
 
 import (

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/ops"
 )
 
-// Confirm lists what will be destroyed and asks the user to type the change's word. Without a terminal
-// it requires --yes.
+// Confirm lists what will be destroyed and asks the user to type the change's confirmation word.
+// Without a terminal it requires --yes.
 func (s *Session) Confirm(c *cli.Context, losses []string, ch ops.Change) error {
 	name := ch.ApprovalWord
 	if c.Bool("yes") {
@@ -24,7 +24,7 @@ func (s *Session) Confirm(c *cli.Context, losses []string, ch ops.Change) error 
 			Advice: "preview the change with --dry-run, then add --yes",
 		}
 	}
-	if err := s.Flush(); err != nil { // it may hold the plan
+	if err := s.Flush(); err != nil { // the buffer may hold the plan
 		return err
 	}
 	for _, l := range losses {
@@ -41,5 +41,5 @@ func (s *Session) Confirm(c *cli.Context, losses []string, ch ops.Change) error 
 	return nil
 }
 
-// NoteDryRun says that nothing has changed, below the command's result.
+// NoteDryRun arranges for a note that nothing has changed to be printed below the command's result.
 func (s *Session) NoteDryRun() { s.FinalNote = "dry run: nothing changed" }

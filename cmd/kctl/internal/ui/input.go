@@ -42,7 +42,7 @@ func InputName(file string) string {
 	return file
 }
 
-// InputError turns a problem in a file into a usage error; nil stays nil.
+// InputError converts a problem in an input file into a usage error. It returns nil if err is nil.
 func InputError(file string, err error) error {
 	if err == nil {
 		return nil
@@ -77,7 +77,7 @@ func (s *Session) ReadProperties(file string) (map[string]string, error) {
 	}
 	lines, err := javaproperties.Parse(string(text))
 	for _, l := range javaproperties.Mask(lines, func(string) bool { return false }) {
-		if l.Masked && javaproperties.ContainsSecret(string(text)) { // a broker would quote the name in its refusal
+		if l.Masked && javaproperties.ContainsSecret(string(text)) { // a broker would quote the name in its error
 			return nil, InputError(file, fmt.Errorf("%s: %s", l.Name, javaproperties.MaskedAdvice))
 		}
 	}
@@ -88,8 +88,8 @@ func (s *Session) ReadProperties(file string) (map[string]string, error) {
 	return values, InputError(file, err)
 }
 
-// ParsePastTime reads the flag that gives the time up to which a command deletes or restores, and prints
-// the time as it has understood it.
+// ParsePastTime parses the flag that gives the time up to which a command deletes or restores, and
+// prints how it has interpreted that time.
 func (s *Session) ParsePastTime(c *cli.Context, flag string) (time.Time, error) {
 	text, now := c.String(flag), s.Now()
 	t, err := timeparse.PastTime(text, now)

@@ -8,9 +8,9 @@ import (
 	"os"
 )
 
-// Any input may be a terminal or a pipe, also one that is given as a file. To open or read one can
-// block for ever, and no portable call ends that. So a goroutine makes the call, and is left behind
-// at an interrupt: the process is about to end.
+// Any input may be a terminal or a pipe, even if it is given as a file name. Opening or reading it
+// can block indefinitely, and there is no portable way to cancel that. The call therefore runs in a
+// goroutine, which is abandoned on an interrupt, since the process is about to exit.
 
 // interruptibly returns the result of call, or context.Canceled as soon as stop is closed.
 func interruptibly[T any](stop <-chan struct{}, call func() (T, error)) (none T, _ error) {
@@ -41,11 +41,11 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// interruptibleReader is a reader whose waits end when stop is closed.
+// interruptibleReader is a reader whose blocked reads return when stop is closed.
 type interruptibleReader struct {
 	io.ReadCloser
 	stop <-chan struct{}
-	buf  []byte // a read that is left behind must not write to the caller's memory
+	buf  []byte // an abandoned read must not write to the caller's memory
 }
 
 func (in *interruptibleReader) Read(p []byte) (int, error) {
@@ -69,13 +69,13 @@ func (s *Session) Open(stop <-chan struct{}, file string) (io.ReadCloser, error)
 	return &interruptibleReader{ReadCloser: f, stop: stop}, nil
 }
 
-// Stdin returns the standard input, which ends at an interrupt.
+// Stdin returns the standard input. Its reads fail on an interrupt.
 func (s *Session) Stdin() io.Reader {
 	return &interruptibleReader{ReadCloser: io.NopCloser(s.In), stop: s.Interrupt}
 }
 
-// ReadFile is os.ReadFile for a name that a user has given. A wait ends when stop is closed. A
-// regular file is read even then, since a clean stop may need it.
+// ReadFile is os.ReadFile for a name that a user has given. A blocked read returns when stop is
+// closed. A regular file is read even then, since a clean shutdown may need it.
 func ReadFile(stop <-chan struct{}, file string) ([]byte, error) {
 	if info, err := os.Stat(file); err != nil || info.Mode().IsRegular() {
 		return os.ReadFile(file)
@@ -83,7 +83,7 @@ func ReadFile(stop <-chan struct{}, file string) ([]byte, error) {
 	return interruptibly(stop, func() ([]byte, error) { return os.ReadFile(file) })
 }
 
-// ReadLine reads the answer to a question. It is empty at the end of the input.
+// ReadLine reads the user's reply to a prompt. It returns "" at the end of the input.
 func (s *Session) ReadLine() (string, error) {
 	line, err := bufio.NewReader(s.Stdin()).ReadString('\n')
 	if errors.Is(err, context.Canceled) {

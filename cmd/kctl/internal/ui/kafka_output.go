@@ -10,9 +10,10 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// People redirect the output of one of Kafka's tools into a file and give that to the next command.
-// kctl recognises such a file and says what it is, but does not use it: the output of --generate
-// holds two plans, and that of --execute holds the plan which undoes the move.
+// Users redirect the output of one of Kafka's tools into a file and pass that file to the next
+// command. kctl recognises such a file and reports what it is, but does not use it: the output of
+// --generate contains two plans, and that of --execute contains the plan that undoes the
+// reassignment.
 
 // kafkaOutputs recognises the output of each of Kafka's tools by a typical line. The first entry
 // that matches wins.
@@ -75,7 +76,7 @@ func ExplainKafkaOutput(text []byte, err error) error {
 	return err
 }
 
-// jsonLines names the first lines that begin a JSON object.
+// jsonLines returns a hint with the numbers of the first two lines that begin a JSON object, or "".
 func jsonLines(text []byte) string {
 	var found []string
 	n := 0

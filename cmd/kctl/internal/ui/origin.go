@@ -2,7 +2,7 @@ package ui
 
 // Origin is where a value comes from.
 type Origin struct {
-	Name   string // a path, or words for the user
+	Name   string // a path, or a description for the user
 	IsFile bool
 }
 

@@ -1,4 +1,7 @@
-// Package ui holds a command's view of the outside: streams, terminal, environment, clock and input files.
+// Package ui handles kctl's interaction with the user and the process environment. A [Session]
+// holds the standard streams, the terminal's properties, the environment variables and the clock,
+// so that tests can replace them. The package also reads input files, prompts for confirmations and
+// passwords, and wraps, colours and escapes text for the terminal.
 package ui
 
 import (
@@ -36,21 +39,23 @@ type Session struct {
 	Now      func() time.Time
 	Build    Build
 
-	// OutColours says whether stdout may carry colours; see ColourByState.
+	// OutColours indicates whether stdout may use colours; see ColourByState.
 	OutColours bool
 	// Interrupt is closed at Ctrl-C or SIGTERM, and ends every wait for input.
 	Interrupt <-chan struct{}
-	// FinalNote is said after the result, where it does not scroll out of sight.
+	// FinalNote is printed to stderr after the result, where it does not scroll out of sight.
 	FinalNote string
 
-	ClientFile map[string]string // of --command-config; nil until it is read
-	// ProviderOrigins has, for each client property, what config providers have read to resolve it.
+	ClientFile map[string]string // properties from --command-config; nil until the file is read
+	// ProviderOrigins lists, for each client property, the files and variables that config
+	// providers have read to resolve it.
 	ProviderOrigins map[string][]Origin
-	warned          sync.Map // the texts of WarnOnce
-	// NoController says that the cluster was found to have no controller. That is then the likely
-	// cause of a timeout, and a longer --timeout or another address would not help.
+	warned          sync.Map // the warnings that WarnOnce has printed
+	// NoController indicates that the cluster was found to have no controller. That is then the
+	// likely cause of a timeout, and a longer --timeout or another address would not help.
 	NoController atomic.Bool
-	// Owners is told of each directory of a broker before the command writes there.
+	// Owners tracks the owners of a broker's directories, so that Exit can restore the ownership of
+	// the files in them. A command must add each directory before it writes there.
 	Owners fileowner.Tracker
 }
 
@@ -117,14 +122,14 @@ func (s *Session) Warn(format string, args ...any) {
 	s.Info("%s %s", s.Colourise("33", "warning:"), exit.Reword(fmt.Sprintf(format, args...)))
 }
 
-// WarnOnce is Warn for a step that a command may repeat.
+// WarnOnce is like Warn, but prints each distinct message only once.
 func (s *Session) WarnOnce(format string, args ...any) {
 	if _, seen := s.warned.LoadOrStore(fmt.Sprintf(format, args...), true); !seen {
 		s.Warn(format, args...)
 	}
 }
 
-// ColouredText is a word whose only control characters are those of its colour.
+// ColouredText is text whose only control characters are the escape sequences for its colour.
 type ColouredText string
 
 // Colourise wraps a word in an SGR colour when colours are on.
@@ -140,15 +145,15 @@ func (s *Session) Exit(err error) int {
 	if err := s.Owners.RestoreOwner(); err != nil {
 		s.Warn("%v; run chown on these files before starting the broker", err)
 	}
-	_ = s.Out.Flush() // a command that succeeds has called Flush; this is for one that failed
+	_ = s.Out.Flush() // for a failed command; a successful one has already called Flush
 	if s.FinalNote != "" {
 		s.Info("%s", s.FinalNote)
 	}
-	if err == nil || errors.Is(err, syscall.EPIPE) && !errors.As(err, new(*net.OpError)) { // the reader of stdout left, not a broker
+	if err == nil || errors.Is(err, syscall.EPIPE) && !errors.As(err, new(*net.OpError)) { // the broken pipe is stdout, not a broker connection
 		return exit.OK
 	}
 	status, advice := exit.Classify(err)
-	if status == exit.Interrupted || status == exit.Usage && isClosed(s.Interrupt) { // an input was cut short
+	if status == exit.Interrupted || status == exit.Usage && isClosed(s.Interrupt) { // the interrupt truncated an input
 		return exit.Interrupted
 	}
 	if status == exit.Timeout && s.NoController.Load() {

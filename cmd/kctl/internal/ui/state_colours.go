@@ -18,8 +18,8 @@ var (
 	}
 )
 
-// ColourByState returns a text for stdout in the colour of a state. The text must already be escaped
-// and wrapped.
+// ColourByState returns a text for stdout in the colour of a state. The text must already be
+// escaped and wrapped.
 func (s *Session) ColourByState(state, text string) string {
 	switch state = strings.ToLower(state); {
 	case s.OutColours && slices.Contains(redStates, state):

@@ -31,7 +31,8 @@ func terminalColumns(f *os.File) int {
 	return columns
 }
 
-// Width is the number of columns to wrap text at: $COLUMNS, else the terminal's width, else 80.
+// Width returns the number of columns to wrap text at: $COLUMNS, else the terminal's width, else
+// 80.
 func (s *Session) Width() int {
 	if n, err := strconv.Atoi(s.Getenv("COLUMNS")); err == nil && n > 0 {
 		return max(n, minWidth)
@@ -94,16 +95,17 @@ func isControl(r rune) bool { return unicode.IsControl(r) && r != '\n' && r != '
 // Printable escapes control characters, so that text chosen by a client cannot recolour or clear the terminal.
 func Printable(text string) string { return Escape(text, isControl) }
 
-// OneLine is Printable for a name or a cell, where a line break or a tab would forge a row or a
-// column, and a change of the direction of writing would reorder the rest of the line.
+// OneLine is Printable for a name or a table cell. It also escapes line breaks and tabs, which
+// could inject a row or a column, and bidirectional control characters, which could reorder the
+// rest of the line.
 func OneLine(text string) string {
 	return Escape(strings.ToValidUTF8(text, "\ufffd"), func(r rune) bool {
 		return unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r)
 	})
 }
 
-// Escape writes some characters, all below U+10000, as escapes that are also valid in a JSON
-// string.
+// Escape replaces the characters for which unsafe is true with \uXXXX escapes, which are also valid
+// in a JSON string. Those characters must be below U+10000.
 func Escape(text string, unsafe func(rune) bool) string {
 	if !strings.ContainsFunc(text, unsafe) {
 		return text
@@ -138,7 +140,7 @@ func (s *Session) WriteRecord(r *kgo.Record, formatted []byte) error {
 // UnlimitedWidth is the width of pipes and files: scripts need every column, and each fact on one line.
 const UnlimitedWidth = 1 << 30
 
-// ReportWidth is the width that reports on standard output must fit.
+// ReportWidth returns the width that reports on standard output must fit.
 func ReportWidth(s *Session) int {
 	if !s.OutTTY && s.Getenv("COLUMNS") == "" {
 		return UnlimitedWidth
@@ -157,7 +159,7 @@ func PrintStateText(s *Session, state, text string) {
 	fmt.Fprintln(s.Out, s.ColourByState(state, Printable(text)))
 }
 
-// JoinWrapped joins items with a gap, and breaks lines between items only.
+// JoinWrapped joins items with the separator gap, and breaks lines only between items.
 func JoinWrapped(width int, gap string, items ...string) string {
 	lines := []string{OneLine(items[0])}
 	for _, item := range items[1:] {
@@ -171,7 +173,8 @@ func JoinWrapped(width int, gap string, items ...string) string {
 	return strings.Join(lines, "\n")
 }
 
-// PrintItems prints short items on one line, or on a terminal on as many as they need.
+// PrintItems prints short items on one line. On a terminal it breaks the line between items as
+// needed.
 func PrintItems(s *Session, items []string) {
 	width := math.MaxInt
 	if s.OutTTY {
@@ -181,15 +184,15 @@ func PrintItems(s *Session, items []string) {
 }
 
 var (
-	// adviceWord is a word of a sentence, in which a command in backquotes counts as one.
+	// adviceWord matches one word of a sentence. A command in backquotes counts as one word.
 	adviceWord = lazyregexp.New("(`[^`]*`|[^ ])+")
 	// shellWord matches one word of a shell command, including spaces between quotes.
 	shellWord = lazyregexp.New(`(\\.|'[^']*'|[^ ])+`)
 )
 
-// WrapAdvice is Wrap for advice with commands that people paste. Half a command may have another
-// effect than the whole, so a command is broken only if it is longer than a line, and then with a
-// backslash.
+// WrapAdvice is Wrap for advice that contains commands for the user to paste. Half a command may
+// have a different effect than the whole, so a command is broken only if it is longer than a line,
+// and then with a backslash.
 func WrapAdvice(prefix, fix string, width int) string {
 	fix = Printable(fix)
 	words := adviceWord().FindAllString(fix, -1)

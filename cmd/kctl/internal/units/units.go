@@ -47,20 +47,20 @@ func ParseTime(s string, now time.Time) (time.Time, error) {
 	return t, nil
 }
 
-// MillisToDuration converts the milliseconds of one of Kafka's options to a duration. An overflow gives the
-// longest duration.
+// MillisToDuration converts the value of a Kafka option in milliseconds to a duration. It saturates
+// instead of overflowing.
 func MillisToDuration(n int) time.Duration {
 	const most = math.MaxInt64 / int64(time.Millisecond)
 	return time.Duration(max(-most, min(int64(n), most))) * time.Millisecond
 }
 
-// FormatSize writes bytes for people: "18 B", "1.2 GiB".
+// FormatSize formats a number of bytes for display: "18 B", "1.2 GiB".
 func FormatSize(n int64) string { return humanize.Size(n) }
 
 // FormatCount groups the digits of a number: 18,231.
 func FormatCount(n int64) string { return humanize.Number(n) }
 
-// FormatAgo writes how long ago something was: "3m ago".
+// FormatAgo formats the time t relative to now: "3m ago".
 func FormatAgo(t, now time.Time) string {
 	d := now.Sub(t)
 	switch {
@@ -74,10 +74,11 @@ func FormatAgo(t, now time.Time) string {
 
 func ShortDuration(d time.Duration) string { return humanize.Duration(d) }
 
-// FormatTimestamp is a timestamp of a record or file in json: RFC 3339 in UTC with milliseconds.
+// FormatTimestamp formats a Unix time in milliseconds as RFC 3339 in UTC with milliseconds, the
+// format of timestamps in JSON output.
 func FormatTimestamp(ms int64) string { return humanize.Timestamp(ms) }
 
-// Count writes a number with its noun: "1 topic", "1,200 topics".
+// Count formats a number with its noun, in the singular or plural: "1 topic", "1,200 topics".
 func Count[N int | int64](n N, noun string) string {
 	if n != 1 {
 		noun += "s"

@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// ClaimEmpty makes a cluster the first owner of an object store, in generation 1. It refuses a
+// ClaimEmpty makes a cluster the first owner of an object store, in generation 1. It rejects a
 // store that already has Karst's data. It may be repeated as long as nothing was uploaded.
 func ClaimEmpty(ctx context.Context, store objstore.Store, cluster uuid.UUID) error {
 	first := archive.Owner{Cluster: cluster, Generation: 1}
@@ -49,7 +49,7 @@ var errOwnerless = archive.Rejectedf(
 	"the object store has no recorded owner, but contains data that may belong to another cluster; configure an " +
 		"empty prefix for this cluster")
 
-// ClaimPlan says what a cluster must do to become the owner of its object store again.
+// ClaimPlan describes what a cluster must do to become the owner of its object store again.
 type ClaimPlan struct {
 	Held           bool // the cluster owns the store already, so nothing is to be done
 	Previous, Next archive.Owner
@@ -60,20 +60,20 @@ type ClaimPlan struct {
 
 // PlanClaim plans how a cluster becomes the owner of its object store again.
 //
-// A cluster gives the ownership up when its metadata is recovered from an older copy. Its archive
-// pointers may then be out of date: the catalogs that they name may be deleted, and newer ones may
-// have the only copy of tiered records. So the pointers in im cannot just be kept. PlanClaim lists
-// the whole store, and finds each partition's newest catalog whose pieces all exist. It changes
-// nothing. It refuses a store that lacks the records of a tiered topic.
+// A cluster releases the ownership when its metadata is recovered from an older copy. Its archive
+// pointers may then be out of date: the catalogs that they reference may be deleted, and newer ones
+// may list the only copy of tiered records. So the pointers in im cannot simply be kept. PlanClaim
+// lists the whole store, and finds each partition's newest catalog whose data objects all exist. It
+// changes nothing. It rejects a store from which the records of a tiered topic are missing.
 //
-// It also refuses a store that belongs to another cluster, unless this one has owned it before and
-// takeBack is set. What the other cluster has uploaded is never adopted, since it has other records
-// at the same offsets.
+// It also rejects a store that belongs to another cluster, unless this cluster has owned it before
+// and takeBack is set. The other cluster's uploads are never adopted, because they have different
+// records at the same offsets.
 func PlanClaim(ctx context.Context, store objstore.Store, im *metadata.Image, takeBack bool) (ClaimPlan, error) {
 	claim := metadata.ArchivesOf(im).Ownership()
 	owner, err := storereader.ReadOwner(ctx, store)
 	foreign := owner != archive.Owner{} && owner.Cluster != im.ClusterID()
-	// A cluster that was given the old one's id takes the store over under that id.
+	// A cluster that was given the old cluster's id takes over the store under that same id.
 	takenOver := foreign || takeBack && claim.State == metadata.OwnershipHeld && owner.Generation > claim.Generation
 	switch {
 	case err != nil:
@@ -139,8 +139,8 @@ type storeInventory struct {
 	generation uint32          // the highest ownership generation in the metadata or the store
 	newest     *archive.Backup // this cluster's newest backup; nil: there is none
 	ahead      bool            // the newest backup is newer than the cluster's metadata
-	// The generations in others belong to other clusters, and so do those above onlyUpTo, unless that
-	// is 0.
+	// The generations in others belong to other clusters. So do those above onlyUpTo, unless
+	// onlyUpTo is 0.
 	others   map[uint32]bool
 	onlyUpTo uint32
 	sizes    map[archive.Key]int64
@@ -151,7 +151,8 @@ func (s *storeInventory) isOwn(name metadata.ObjectName) bool {
 	return !s.others[name.Generation] && (s.onlyUpTo == 0 || name.Generation <= s.onlyUpTo)
 }
 
-// readBackupHeaders reads the headers from the newest backup back to this cluster's newest.
+// readBackupHeaders reads the headers from the store's newest backup back to this cluster's newest
+// backup.
 func (s *storeInventory) readBackupHeaders(ctx context.Context, owner archive.Owner) error {
 	own := func(h archive.BackupHeader) bool { return h.Cluster == s.im.ClusterID() && s.isOwn(h.Name) }
 	l, err := NewHistory(s.store).Search(ctx, 0, func(w Window) (bool, error) {
@@ -197,10 +198,11 @@ func (s *storeInventory) listObjects(ctx context.Context) error {
 }
 
 // hasNoneOfStoredTopics reports whether this is a new cluster that has none of the topics in the
-// store, although the store names this cluster as its owner. That happens if the cluster was
-// started with a lost cluster's karst.cluster.id, or if a restore with --take-over was cancelled.
-// The next restore replaces the record of that. But a take-over ends with a backup, so the store
-// shows it: the generation that the cluster has given up has none.
+// store, although the store identifies it as the owner. That happens if the cluster was started
+// with a lost cluster's karst.cluster.id, or if a restore with --take-over was cancelled. The next
+// restore overwrites the record of that cancellation in the metadata. But a completed takeover ends
+// with a backup, so the store still shows it: the generation that the cluster has released has no
+// backup.
 func (s *storeInventory) hasNoneOfStoredTopics(claim metadata.StoreOwnership) (missing bool) {
 	backedUp := s.newest != nil && s.newest.Name.Generation == claim.Generation
 	isNew := claim.State == metadata.OwnershipNone || claim.State == metadata.OwnershipReleased && !backedUp
@@ -237,8 +239,9 @@ func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan
 	for i, id := range ids {
 		have := metadata.ArchivesOf(s.im).Pointer(id.Topic, id.Partition)
 		plan.Origin.Adopt(id, found[i])
-		// After another owner, each pointer is committed anew. That owner's catalogs are then older
-		// than the commit, and no later claim takes them for this cluster's.
+		// If the store had another owner in between, every pointer is committed again. That owner's
+		// catalogs are then older than the commit, so no later claim mistakes them for this
+		// cluster's.
 		if found[i].Catalog != have.Catalog || s.onlyUpTo != 0 && len(s.catalogs[id]) > 0 {
 			plan.Adopt = append(plan.Adopt, metadata.ArchiveAdoption{PartitionID: id, Pointer: found[i]})
 		}
@@ -278,8 +281,9 @@ func isTiered(im *metadata.Image, topic string) bool {
 	return strings.EqualFold(settings["remote.storage.enable"], "true")
 }
 
-// mayHaveBeenTiered reports whether the store suggests that the metadata has forgotten a topic's
-// tiering: a later backup says so, or none explains the first upload.
+// mayHaveBeenTiered reports whether the store suggests that a topic's tiering setting was lost in a
+// metadata rollback: a later backup shows the topic as tiered, or no backup explains its first
+// upload.
 func (s *storeInventory) mayHaveBeenTiered(t *metadata.Topic, have, found metadata.ArchivePointer) bool {
 	switch {
 	case !found.Exists() || isTiered(s.im, t.Name) || metadata.IsKarstInternal(t.Name):
@@ -290,13 +294,14 @@ func (s *storeInventory) mayHaveBeenTiered(t *metadata.Topic, have, found metada
 	return !have.Exists()
 }
 
-// newestIntactCatalog returns the pointer to a partition's newest catalog whose pieces all exist.
+// newestIntactCatalog returns the pointer to a partition's newest catalog whose data objects all
+// exist.
 //
 // The last pointer that is known to have been committed is in the metadata image or in the newest
 // backup. Any catalog that was written later may have been committed too, and brokers may have
 // deleted local segments because of it. So among those catalogs the one with the highest end offset
 // wins, unless a newer one has a later leader epoch, as after a mirror's recovery. Earlier catalogs
-// are garbage, which may be being deleted right now.
+// are garbage, and their deletion may be in progress.
 func (s *storeInventory) newestIntactCatalog(ctx context.Context, id metadata.PartitionID) (metadata.ArchivePointer, error) {
 	known := metadata.ArchivesOf(s.im).Pointer(id.Topic, id.Partition)
 	if s.newest != nil && s.newest.Pointer(id).Committed.Compare(known.Committed) > 0 {
@@ -321,7 +326,7 @@ func (s *storeInventory) newestIntactCatalog(ctx context.Context, id metadata.Pa
 	t, _ := s.im.TopicByID(id.Topic)
 	if known.Exists() && !best.Exists() && isTiered(s.im, t.Name) {
 		if metadata.ArchivesOf(s.im).Ownership().State == metadata.OwnershipHeld && !s.ahead && s.onlyUpTo == 0 {
-			return known, nil // the pointer is current; the audit mends what it can, and names the rest
+			return known, nil // the pointer is current; the integrity check repairs or reports the loss
 		}
 		return best, archive.Rejectedf("cannot find the tiered records of %s-%d: the object store is missing %s, or a "+
 			"data object that it lists; recover the missing objects, or disable tiered storage for the topic to "+
@@ -336,8 +341,8 @@ func (s *storeInventory) hasAllDataObjects(id metadata.PartitionID, c *archive.C
 	})
 }
 
-// notesOnMissingTopics returns a note for each topic of the newest backup that has partitions which
-// the cluster lacks. adopt has left only such partitions in s.catalogs.
+// notesOnMissingTopics returns a note for each topic of the newest backup that has partitions that
+// this cluster does not have. planPointerChanges has left only such partitions in s.catalogs.
 func (s *storeInventory) notesOnMissingTopics() (notes []kctlmsg.Note) {
 	if s.newest == nil && len(s.catalogs) > 0 {
 		return []kctlmsg.Note{{Text: fmt.Sprintf("the object store contains records of %s that this cluster does not "+

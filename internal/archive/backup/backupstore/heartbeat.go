@@ -11,33 +11,35 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// A take-over must not seize the store of a cluster that still runs, and the store is all that the
-// two share. Uploads and backups prove nothing, because an idle cluster makes none for a long time.
-// So the owner's controller overwrites one small object at a fixed interval, and a take-over
-// watches whether that object changes. It does not compare the object's time with its own clock,
-// which may be far off on a machine that was set up in a hurry.
+// A takeover must not take the store from a cluster that is still running, and the store is all
+// that the two clusters share. The absence of uploads and backups shows nothing, because an idle
+// cluster makes none for a long time. So the owner's controller overwrites a small heartbeat object
+// at a fixed interval, and a takeover watches whether that object changes. It does not compare the
+// object's time with its own clock, which may be far off on a machine that was set up in a hurry.
 const (
-	// HeartbeatInterval costs an idle cluster 260,000 PUTs and as many GETs a month.
+	// HeartbeatInterval is the time between heartbeats. It costs an idle cluster 260,000 PUTs and
+	// as many GETs a month.
 	HeartbeatInterval = 10 * time.Second
-	// HeartbeatTimeout leaves room for the election of a new controller, and for one failed request.
+	// HeartbeatTimeout is how long a takeover waits for a heartbeat. It leaves room for the
+	// election of a new controller, and for one failed request.
 	HeartbeatTimeout = 3 * HeartbeatInterval
 	watchPoll        = time.Second
 )
 
-// WriteHeartbeat writes a sign of life. The caller must own the store.
+// WriteHeartbeat overwrites the heartbeat object. The caller must own the store.
 func WriteHeartbeat(ctx context.Context, store objstore.Store, heartbeat archive.Heartbeat) error {
 	return store.Put(ctx, archive.HeartbeatKey, objstore.Bytes(heartbeat.Encode()))
 }
 
-// StaleHeartbeat is an owner's last sign of life, which has not changed for HeartbeatTimeout.
+// StaleHeartbeat is an owner's last heartbeat, which has not changed for HeartbeatTimeout.
 type StaleHeartbeat struct {
-	object []byte // nil: the store has no sign
-	// Sign is zero if the store has no sign, or a damaged one.
+	object []byte // nil if the store has no heartbeat object
+	// Heartbeat is zero if the heartbeat object is missing or corrupt.
 	archive.Heartbeat
 }
 
-// VerifyWritable fails if the owner could not have given a sign, as in a locked bucket. It finds that out
-// by writing the sign again, unchanged.
+// VerifyWritable fails if the owner could not have written a heartbeat, for example in a locked
+// bucket. It checks that by rewriting the heartbeat object unchanged.
 func (s *StaleHeartbeat) VerifyWritable(ctx context.Context, store objstore.Store) error {
 	if s.object == nil {
 		return nil
@@ -45,11 +47,12 @@ func (s *StaleHeartbeat) VerifyWritable(ctx context.Context, store objstore.Stor
 	return store.Put(ctx, archive.HeartbeatKey, objstore.Bytes(s.object))
 }
 
-// ErrOwnerAlive means that a cluster has given a sign of life.
+// ErrOwnerAlive means that the store's owner has written a heartbeat.
 var ErrOwnerAlive = errors.New("the cluster that owns the object store is still running")
 
-// WatchOwner returns ErrOwnerAlive as soon as the store's sign of life changes. It returns at once if
-// the store has no sign, or still has that of earlier, which may be nil.
+// WatchOwner returns ErrOwnerAlive as soon as the store's heartbeat object changes. It returns
+// immediately if the store has no heartbeat object, or still has the one in earlier, which may be
+// nil.
 func WatchOwner(ctx context.Context, store objstore.Store, earlier *StaleHeartbeat) (*StaleHeartbeat, error) {
 	until := time.Now().Add(HeartbeatTimeout)
 	first, err := readHeartbeat(ctx, store)

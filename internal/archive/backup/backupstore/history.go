@@ -12,29 +12,33 @@ import (
 	"github.com/karstlog/karst/internal/archive/objstore"
 )
 
-// History reads the headers of the backups near a point in time, and leaves all others alone.
+// History reads the headers of the backups near a given time, without reading all the others.
 //
-// Scan takes a request for each backup, and even the bare listing takes one for each thousand. But
-// names sort by age, and a listing can begin at any name. So History finds its place by a binary
+// Scan takes a request for each backup, and even a bare listing takes one per thousand backups. But
+// names sort by age, and a listing can begin at any name. So History finds its position by a binary
 // search over the names, and reads a window of headers around it, which grows until the caller has
-// seen enough. A window never leaves out a backup between two that it has.
+// seen enough. A window never omits a backup between two that it contains.
 //
 // Backups of an idle cluster have the same stamp. Their names sort by time only if they come from
-// archive.NewBackupName. Of those that an earlier release has named, a window has all or none.
+// archive.NewBackupName. Of the backups with one stamp that an earlier release has named, a window
+// contains all or none.
 //
-// A History is for one task: it remembers what it has read. It is not safe for concurrent use.
+// A History is meant for one operation, because it caches what it has read. It is not safe for
+// concurrent use.
 type History struct {
 	store objstore.Store
 	pages map[string]namePage // by the key after which they begin
 	heads map[metadata.ObjectName]headerResult
 
-	// A History from WithinLineage lists through all, and leaves out what line abandons.
+	// A History from WithinLineage lists backups through all, and omits those that are abandoned
+	// according to lineage.
 	all              *History
 	lineage          archive.Lineage
 	skippedAbandoned bool
 }
 
-// namePage has consecutive names of backups. first and last say that none is before or after them.
+// namePage has consecutive names of backups. first and last indicate that no backup precedes or
+// follows them.
 type namePage struct {
 	names       []metadata.ObjectName
 	first, last bool
@@ -43,11 +47,12 @@ type namePage struct {
 // Window has the headers of consecutive backups.
 type Window struct {
 	Listing
-	// HasOldest and HasNewest say that the store has no earlier and no later backup.
+	// HasOldest and HasNewest indicate that the store has no earlier and no later backup,
+	// respectively.
 	HasOldest, HasNewest bool
 }
 
-// firstWindow is how many backups a window has at first, on each side of its place.
+// firstWindow is how many backups a window initially has on each side of its position.
 const firstWindow = 16
 
 // NewHistory returns the History of a store. It makes no request.
@@ -55,13 +60,13 @@ func NewHistory(store objstore.Store) *History {
 	return &History{store: store, pages: map[string]namePage{}, heads: map[metadata.ObjectName]headerResult{}}
 }
 
-// WithinLineage returns a History without the backups that a line abandons. It jumps over them, however
-// many they are.
+// WithinLineage returns a History that omits the backups that are not part of a lineage. It skips
+// them efficiently, however many there are.
 func (h *History) WithinLineage(lineage archive.Lineage) *History {
 	return &History{store: h.store, heads: h.heads, all: h, lineage: lineage}
 }
 
-// SkippedAbandoned reports whether the History has met an abandoned backup.
+// SkippedAbandoned reports whether the History has skipped an abandoned backup.
 func (h *History) SkippedAbandoned() bool { return h.skippedAbandoned }
 
 // Search returns the first window for which enough is true, or one with all backups. The windows
@@ -102,8 +107,8 @@ func (h *History) Before(ctx context.Context, name metadata.ObjectName, n int) (
 	return run.names[max(0, at-n):at], nil
 }
 
-// NewestComplete returns a listing that has the newest complete backup on the owner's line of
-// descent, and all later ones on it.
+// NewestComplete returns a listing that has the newest complete backup in the owner's lineage, and
+// all later backups in that lineage.
 func NewestComplete(ctx context.Context, store objstore.Store) (Listing, error) {
 	h := NewHistory(store)
 	lineage, err := h.OwnerLineage(ctx)
@@ -117,15 +122,16 @@ func NewestComplete(ctx context.Context, store objstore.Store) (Listing, error) 
 	return w.Listing, err
 }
 
-// predicate is true for all names up to some place, and false for all after it.
+// predicate is true for all names up to some position, and false for all names after it.
 type predicate func(metadata.ObjectName) (bool, error)
 
 func below(bound metadata.ObjectName) predicate {
 	return func(name metadata.ObjectName) (bool, error) { return compareNames(name, bound) < 0, nil }
 }
 
-// find returns the page with the last name that fits, and how many of its names fit. It takes the
-// names as numbers, and jumps ahead by ever more pages until it is too far.
+// find returns the page with the last name for which fits is true, and the number of such names on
+// that page. It treats the names as numbers, and jumps ahead in exponentially growing steps until
+// it overshoots.
 func (h *History) find(ctx context.Context, fits predicate) (namePage, int, error) {
 	best, err := h.pageAfter(ctx, "")
 	if err != nil {
@@ -269,7 +275,8 @@ func (h *History) pageWithinLineage(ctx context.Context, after string) (namePage
 	}
 }
 
-// width is the distance between the page's names. It leaves out the far jump to a new generation.
+// width returns the numeric distance between the page's first and last name. It ignores the large
+// jump to a new generation.
 func (p namePage) width() *big.Int {
 	last := p.names[len(p.names)-1]
 	i := slices.IndexFunc(p.names, func(n metadata.ObjectName) bool { return n.Generation == last.Generation })

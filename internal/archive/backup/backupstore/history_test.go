@@ -69,7 +69,7 @@ func stamped(generation, index int, random uint64) metadata.ObjectName {
 	return metadata.ObjectName{Generation: uint32(generation), Index: uint64(index), Random: random}
 }
 
-// The requests of a restore's start do not grow with the number of backups.
+// The number of requests needed to start a restore does not grow with the number of backups.
 func TestHistoryFindsABackupAmongAHundredThousandWithFewRequests(t *testing.T) {
 	const n = 100_000
 	random := rand.New(rand.NewPCG(1, 2))
@@ -106,7 +106,7 @@ func TestHistoryFindsABackupAmongAHundredThousandWithFewRequests(t *testing.T) {
 	}
 }
 
-// Generation 2 rolls back to the second 1,500, and 4 claims the store back from 3.
+// Generation 2 rolls back to second 1,500, and generation 4 reclaims the store from generation 3.
 func TestHistorySkipsAbandonedBackups(t *testing.T) {
 	for _, busy := range []int{0, 7} {
 		s := newManyBackups(100_000, func(i int, ms int64) metadata.ObjectName {

@@ -15,15 +15,15 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// A cluster goes on uploading after its last backup, and its brokers delete the tiered segments
-// that they have uploaded. So a take-over looks for those objects too. Only objects of the backup's
-// own generation count, since another generation may have other records at the same offsets. Within
-// it, whatever is stamped at or after the commit of the backup's pointer continues that pointer
-// (see archive.PlanGC). An upload that was never committed does no harm: it has only records
-// that were committed in the log.
+// A cluster keeps uploading after its last backup, and its brokers delete the tiered segments that
+// they have uploaded. So a takeover looks for those objects too. Only objects of the backup's own
+// generation count, because another generation may have different records at the same offsets.
+// Within that generation, every object whose stamp is at or after the commit of the backup's
+// pointer continues that pointer (see archive.PlanGC). An upload that was never committed does no
+// harm: it contains only records that were committed in the log.
 
-// FindLaterUploads returns what the cluster of a backup has uploaded after it. Its listing skips the older
-// objects of each partition, so the work does not grow with the size of the archive.
+// FindLaterUploads returns what a backup's cluster has uploaded after the backup. Its listing skips
+// the older objects of each partition, so the work does not grow with the size of the archive.
 func FindLaterUploads(ctx context.Context, store objstore.Store, p *archive.Backup) (archive.LaterUploads, error) {
 	later := archive.LaterUploads{Partitions: map[metadata.PartitionID]archive.LaterPartition{}}
 	found := map[metadata.PartitionID][]sizedKey{}
@@ -121,8 +121,8 @@ func (s *laterSearch) readNewestCatalog(ctx context.Context, keys []sizedKey) (*
 	return nil, nil
 }
 
-// hasNewTransactions reports whether a transactional producer has written between the catalog of
-// the backup and c. If that cannot be told, the answer is yes.
+// hasNewTransactions reports whether a transactional producer has written between the backup's
+// catalog and c. If that cannot be determined, it returns true.
 func (s *laterSearch) hasNewTransactions(ctx context.Context, backup metadata.ArchivePointer, c *archive.Catalog,
 ) (bool, error) {
 	now := transactionalProducers(c)
@@ -143,7 +143,8 @@ func transactionalProducers(c *archive.Catalog) []producer.Info {
 	})
 }
 
-// addUnlistedObjects sets s.ExtendedPointer, given the later pieces that no readable catalog lists, newest first.
+// addUnlistedObjects sets s.ExtendedPointer, given the later data objects that no readable catalog
+// lists, newest first.
 func (s *laterSearch) addUnlistedObjects(ctx context.Context, keys []sizedKey) error {
 	var dataObjects []archive.DataObject
 	unreadable := false
@@ -168,7 +169,8 @@ func (s *laterSearch) addUnlistedObjects(ctx context.Context, keys []sizedKey) e
 		if p.Bytes == 0 {
 			p.OldestBytes, p.OldestMillis = obj.Bytes, obj.MaxMillis
 		}
-		// A gap gets a byte for each offset, which tells storereader.RebuildCatalog that it is a loss.
+		// A gap counts as one byte per offset, from which storereader.RebuildCatalog concludes that
+		// records are lost.
 		p.Bytes += obj.Bytes + obj.Start - p.End
 		p.End, p.NewestMillis, last = obj.End, max(p.NewestMillis, obj.MaxMillis), obj
 	}
@@ -180,7 +182,7 @@ func (s *laterSearch) addUnlistedObjects(ctx context.Context, keys []sizedKey) e
 		p.LastEpoch = metadata.LeaderEpoch(b.LeaderEpoch())
 		return nil
 	})
-	p.Catalog = keys[0].Name // no catalog has a piece's name
+	p.Catalog = keys[0].Name // no catalog has a data object's name
 	s.ExtendedPointer = p
 	return ignoreLostObject(err)
 }

@@ -24,7 +24,7 @@ func OriginOfTakeOver(ctx context.Context, store objstore.Store, r *metadata.Res
 	if err != nil {
 		return o, err
 	}
-	// The take-over may have adopted later uploads, and may have replaced their catalog already.
+	// The takeover may have adopted later uploads, and may have replaced their catalog already.
 	pointers := maps.Collect(metadata.ArchivesOf(im).Pointers())
 	ids, inherited := slices.Collect(maps.Keys(pointers)), make([]metadata.ArchivePointer, len(pointers))
 	err = ForEachParallel(len(ids), func(i int) (err error) {
@@ -41,8 +41,8 @@ func OriginOfTakeOver(ctx context.Context, store objstore.Store, r *metadata.Res
 	return o, err
 }
 
-// inheritedPart returns a pointer for those pieces of a catalog that earlier generations have
-// written. Like archive.LaterPartition's ExtendedPointer, it has the name of the newest piece.
+// inheritedPart returns a pointer for those data objects of a catalog that earlier generations have
+// written. Like archive.LaterPartition.ExtendedPointer, it has the name of the newest data object.
 func inheritedPart(ctx context.Context, at storereader.Partition, name metadata.ObjectName) (metadata.ArchivePointer, error) {
 	c, err := at.Catalog(ctx, name)
 	if err != nil {
@@ -57,7 +57,7 @@ func inheritedPart(ctx context.Context, at storereader.Partition, name metadata.
 	return c.Pointer(newest.Name, 0), nil
 }
 
-// originOfRestore returns as much of a take-over's origin as the restored backup shows.
+// originOfRestore returns as much of a takeover's origin as the restored backup shows.
 func originOfRestore(ctx context.Context, store objstore.Store, r *metadata.Restore) (archive.Origin, error) {
 	o := archive.Origin{Generation: r.Generation, ExactMillis: r.UntilMillis}
 	name, ok := archive.ParseName(r.Backup)
@@ -80,8 +80,8 @@ func originOfRestore(ctx context.Context, store objstore.Store, r *metadata.Rest
 	return o, nil
 }
 
-// OwnerLineage returns the line of descent of the store's owner. If the owner object is lost, that is
-// the writer of the newest backup.
+// OwnerLineage returns the lineage of the store's owner. If the owner object is lost, it uses the
+// generation of the newest backup.
 func (h *History) OwnerLineage(ctx context.Context) (archive.Lineage, error) {
 	owner, err := storereader.ReadOwner(ctx, h.store)
 	if IsLost(err) || err == nil && owner.Generation == 0 {
@@ -95,7 +95,7 @@ func (h *History) OwnerLineage(ctx context.Context) (archive.Lineage, error) {
 	return h.LineageOf(ctx, owner.Generation)
 }
 
-// LineageOf returns the line of descent of a generation, as far back as the store has backups.
+// LineageOf returns the lineage of a generation, as far back as the store has backups.
 func (h *History) LineageOf(ctx context.Context, generation uint32) (lineage archive.Lineage, _ error) {
 	for generation > 1 {
 		oldest, err := h.pageAfter(ctx, "")
@@ -123,14 +123,14 @@ func (h *History) OriginOf(ctx context.Context, generation uint32) (o archive.Or
 	return o, err
 }
 
-// deriveOrigin takes an origin from the generation's oldest backup. Earlier releases record none,
-// and the object may be lost.
+// deriveOrigin derives an origin from the generation's oldest backup. It is needed because earlier
+// releases store no origin, and because the origin object may be lost.
 func (h *History) deriveOrigin(ctx context.Context, generation uint32) (archive.Origin, error) {
 	o := archive.ContinuationOf(generation, generation-1)
 	page, err := h.pageAfter(ctx, keyAfter(numberOf(o.Last)))
 	if err != nil || len(page.names) == 0 || page.names[0].Generation != generation {
 		o.Unfinished = true
-		return o, err // a take-over that has not ended abandons nothing
+		return o, err // an unfinished takeover abandons no backup
 	}
 	o.Guessed = true
 	first, err := Read(ctx, h.store, page.names[0])
@@ -148,8 +148,9 @@ func (h *History) deriveOrigin(ctx context.Context, generation uint32) (archive.
 	return o, err
 }
 
-// originOfClaim returns the origin that continues the generation before in which the cluster of a
-// backup has owned the store. It returns guess if the store shows none.
+// originOfClaim returns the origin for a generation that began with a claim and whose oldest backup
+// is first. It continues the last earlier generation in which the same cluster owned the store. It
+// returns guess if the store shows no such generation.
 func (h *History) originOfClaim(ctx context.Context, first archive.BackupHeader, guess archive.Origin,
 ) (_ archive.Origin, err error) {
 	for name := first.Name; ; {

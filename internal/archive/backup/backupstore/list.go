@@ -1,5 +1,7 @@
-// Package backupstore lists, reads and verifies the backups (restore points) in an object store, and
-// changes the store's owner. It needs no running cluster.
+// Package backupstore works with the backups in an object store, and needs no running cluster. It
+// lists, reads and verifies backups (List, Read, Verify), searches them by time and lineage
+// (History), and changes and watches the store's owner (PlanClaim, CompareAndSwapOwner,
+// WatchOwner). Package archive defines the terms and the formats.
 package backupstore
 
 import (
@@ -17,10 +19,10 @@ import (
 )
 
 const (
-	// parallel is how many requests one operation has in flight, and headerReaders how many if they
-	// read only the headers of backups.
+	// parallel is how many requests one operation has in flight. headerReaders is that limit for
+	// requests that read only the headers of backups.
 	parallel, headerReaders = 16, 32
-	// listPage is how many backups one answer to a paged request has.
+	// listPage is the number of backups in one response to a paged request.
 	listPage = 256
 )
 
@@ -30,15 +32,16 @@ type Listing struct {
 	Unreadable []UnreadableBackup
 }
 
-// UnreadableBackup is a backup that is damaged, or encrypted with a key that this reader lacks.
+// UnreadableBackup is a backup that is corrupt, or encrypted with a key that this reader does not
+// have.
 type UnreadableBackup struct {
 	Name metadata.ObjectName
 	Err  error
 }
 
-// Scan reads the header of every backup in the store. It also tries the names in known, because a
-// store's listing may lack objects that were written recently. It is too slow for work that a user
-// waits for; see History.
+// Scan reads the header of every backup in the store. It also tries the names in known, because
+// recently written objects may be missing from a store's listing. It is too slow for interactive
+// requests; see History.
 func Scan(ctx context.Context, store objstore.Store, known ...metadata.ObjectName) (Listing, error) {
 	names := slices.Clone(known)
 	if err := Walk(ctx, store, archive.BackupsPrefix, func(k archive.Key, _ int64) error {
@@ -55,7 +58,7 @@ func compareNames(a, b metadata.ObjectName) int {
 	return cmp.Or(a.Compare(b.Stamp), cmp.Compare(a.Random, b.Random))
 }
 
-// headerResult is a backup's header, or the error that says why the backup is lost.
+// headerResult is a backup's header, or the error that explains why the backup is lost.
 type headerResult struct {
 	head archive.BackupHeader
 	err  error
@@ -92,8 +95,8 @@ func listingOf(names []metadata.ObjectName, result func(i int) headerResult) (l 
 	return l
 }
 
-// Walk calls the function each with the key and size of every piece, catalog and backup below dir,
-// in any order.
+// Walk calls the function each with the key and size of every data object, catalog and backup below
+// dir, in any order.
 func Walk(ctx context.Context, store objstore.Store, dir string, each func(archive.Key, int64) error) error {
 	return store.List(ctx, dir, func(o objstore.Object) error {
 		if k, ok := archive.ParseKey(o.Name); ok {
@@ -121,8 +124,8 @@ func Read(ctx context.Context, store objstore.Store, name metadata.ObjectName) (
 	return archive.DecodeBackup(name, object)
 }
 
-// IsLost reports whether an error means that an object is missing, damaged, frozen or cannot be
-// decrypted, so that no retry helps.
+// IsLost reports whether an error means that an object is missing, corrupt, in cold storage or
+// cannot be decrypted, so that retrying does not help.
 func IsLost(err error) bool {
 	return errors.As(err, new(*archive.CorruptionError)) || errors.Is(err, objstore.ErrNotFound) ||
 		errors.Is(err, objstore.ErrCorrupt) || errors.Is(err, objstore.ErrColdStorage) ||
@@ -145,7 +148,7 @@ func List(ctx context.Context, store objstore.Store) ([]kctlmsg.Backup, error) {
 	return a.Backups, err
 }
 
-// ListPage answers a request for the list of backups.
+// ListPage handles a request for the list of backups.
 func ListPage(ctx context.Context, store objstore.Store, q kctlmsg.ListBackupsRequest) (a kctlmsg.BackupList, err error) {
 	h, l := NewHistory(store), Listing{}
 	lineage, err := h.OwnerLineage(ctx)
@@ -204,7 +207,7 @@ func Describe(h archive.BackupHeader) kctlmsg.Backup {
 				"had been uploaded by then",
 		}}
 	case h.Interim:
-		p.ExpiresMs = p.TimeMs // the next point replaces it
+		p.ExpiresMs = p.TimeMs // the next backup replaces it
 		p.Lagging = []kctlmsg.Note{{Text: "this is not a full backup; it only records the data that had already been uploaded"}}
 	case h.Lagging > 0:
 		p.Lagging = []kctlmsg.Note{{Text: fmt.Sprintf("partitions that are missing their newest records: %d", h.Lagging)}}

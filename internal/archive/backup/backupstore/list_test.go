@@ -28,7 +28,7 @@ type fixture struct {
 	im          *metadata.Image
 	random      uint64
 	dataObjects map[int32][]archive.DataObject
-	batches     int // in each piece
+	batches     int // in each data object
 }
 
 var ours, theirs = uuid.UUID{7}, uuid.UUID{8}
@@ -74,7 +74,7 @@ func (r *fixture) pointer(partition int32) metadata.ArchivePointer {
 	return metadata.ArchivesOf(r.im).Pointer(uuid.UUID{1}, partition)
 }
 
-// upload adds a piece to a partition, and returns its key.
+// upload adds a data object to a partition, and returns its key.
 func (r *fixture) upload(partition int32) string {
 	id, old := inT(partition), r.pointer(partition)
 	var builder archive.DataObjectBuilder
@@ -111,7 +111,7 @@ func (r *fixture) flip(key string, at int) {
 	r.store.SetRaw(key, object)
 }
 
-// verify sums up all steps.
+// verify runs Verify to the end, and sums the results of all its steps.
 func (r *fixture) verify(deep bool) (sum kctlmsg.VerifyBackupResponse, steps int) {
 	r.t.Helper()
 	for q := (kctlmsg.VerifyBackupRequest{Deep: deep}); steps == 0 || q.Next != ""; steps++ {
@@ -235,8 +235,8 @@ func (s steppedStore) Delete(ctx context.Context, names ...string) error {
 	return s.Store.Delete(ctx, names...)
 }
 
-// Seize makes up to five requests. Each bit of order says which of two clusters makes the next
-// request.
+// CompareAndSwapOwner makes up to five requests. Each bit of order determines which of two clusters
+// makes the next request.
 func TestAtMostOneOfTwoClustersBecomesOwnerInAnyInterleaving(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for order := range 1 << 9 {
@@ -258,7 +258,7 @@ func TestAtMostOneOfTwoClustersBecomesOwnerInAnyInterleaving(t *testing.T) {
 				close(c)
 				synctest.Wait()
 			}
-			if errs[0] != nil && errs[1] != nil { // both clusters have given up, so the next try wins
+			if errs[0] != nil && errs[1] != nil { // both clusters have failed, so the next try wins
 				errs[0] = ClaimEmpty(t.Context(), store, ours)
 			}
 			owner, err := storereader.ReadOwner(t.Context(), store)
@@ -318,7 +318,7 @@ func TestClaimAdoptsIntactCatalogWithHighestEndOffset(t *testing.T) {
 	old := r.im
 	r.upload(0)
 	want := r.pointer(0)
-	r.store.SetRaw(r.upload(0), nil) // the catalog was written, but its piece was not
+	r.store.SetRaw(r.upload(0), nil) // the catalog was written, but its data object was not
 	r.im = old
 	r.apply(metadata.ReleaseStoreOwnership{})
 	plan, err := PlanClaim(t.Context(), r.store, r.im, false)
@@ -356,7 +356,7 @@ func TestClaimOfEmptyStoreDiscardsNoTieredRecords(t *testing.T) {
 		if err != nil || len(plan.Notes) != 1 || tiered && len(plan.Adopt) > 0 || !tiered && !cleared {
 			t.Errorf("tiered %v: planned %+v, %v", tiered, plan, err)
 		}
-		r.apply(metadata.ReleaseStoreOwnership{}) // the pointer may be out of date now, so it cannot name what is lost
+		r.apply(metadata.ReleaseStoreOwnership{}) // the pointer may be out of date now, so it cannot show what is lost
 		_, err = PlanClaim(t.Context(), objstoretest.NewMemory(), r.im, false)
 		if tiered != strings.Contains(fmt.Sprint(err), "tiered records of t-0") {
 			t.Errorf("tiered %v: after a recovery, got %v", tiered, err)
@@ -385,7 +385,7 @@ func TestNewClusterWithTheOldIDDoesNotClaimTheBackups(t *testing.T) {
 	}
 }
 
-// The metadata keeps only the last restore, so it need not show that a take-over was cancelled.
+// The metadata keeps only the last restore, so it may not show that a takeover was cancelled.
 func TestClusterWithUnfinishedTakeoverDoesNotClaimTheBackups(t *testing.T) {
 	for _, c := range []struct {
 		cluster uuid.UUID

@@ -12,24 +12,24 @@ import (
 	"github.com/karstlog/karst/internal/archive/storereader"
 )
 
-// claimsPrefix is the folder for the flag objects of CompareAndSwapOwner. A cluster puts a flag object there to
-// announce that it is about to write the store's owner object.
+// claimsPrefix is the folder for the flag objects of CompareAndSwapOwner. A cluster puts a flag
+// object there to announce that it is about to write the store's owner object.
 const claimsPrefix = "claims/"
 
-// CompareAndSwapOwner changes the store's owner from previous to next, like a compare-and-swap. It also succeeds
-// if the owner is next already. If several clusters try at the same time, at most one succeeds, and
-// the others get an *archive.RejectedError.
+// CompareAndSwapOwner changes the store's owner from previous to next. It also succeeds if the
+// owner is next already. If several clusters try at the same time, at most one succeeds, and the
+// others get an *archive.RejectedError.
 //
-// Some stores ignore conditional writes, so CompareAndSwapOwner follows Dekker's algorithm. It writes a flag
-// object, lists the flags of other clusters, and only then reads the owner. The flag stays until
-// the owner is written for certain, because a PUT that has failed may still take effect.
+// Some stores ignore conditional writes, so it follows Dekker's algorithm. It writes a flag object,
+// lists the flags of other clusters, and only then reads the owner. The flag stays until the owner
+// has definitely been written, because a PUT that has failed may still take effect.
 func CompareAndSwapOwner(ctx context.Context, store objstore.Store, previous, next archive.Owner) error {
 	// Each ownership generation has its own folder of flag objects. So the flag of a cluster that
 	// crashed at this step blocks no other cluster after the next change of owner.
 	dir := fmt.Sprintf("%s%d/", claimsPrefix, previous.Generation)
 	own := dir + next.Cluster.String() + "."
-	// Each try names its flag object anew, so that a delayed DELETE from an earlier try cannot remove
-	// the new flag.
+	// Each try uses a new name for its flag object, so that a delayed DELETE from an earlier try
+	// cannot remove the new flag.
 	flag := own + rand.Text() + ".claim"
 	if err := store.Put(ctx, flag, objstore.Bytes(next.Encode())); err != nil {
 		return err
@@ -66,7 +66,7 @@ func CompareAndSwapOwner(ctx context.Context, store objstore.Store, previous, ne
 	return err
 }
 
-// HasData reports whether the store has a piece, a catalog or a backup below dir.
+// HasData reports whether the store has a data object, a catalog or a backup below dir.
 func HasData(ctx context.Context, store objstore.Store, dir string) (bool, error) {
 	found := errors.New("the object store is not empty")
 	err := Walk(ctx, store, dir, func(archive.Key, int64) error { return found })

@@ -21,19 +21,19 @@ const (
 	// spanBytes is about how many bytes of archived batches one request reads. Multiplied by the
 	// constant parallel, it bounds the memory of a check.
 	spanBytes = 1 << 20
-	// maxProblems is the number of problems at which Verify returns early, which bounds the size of
-	// its answer.
+	// maxProblems is the number of problems at which Verify returns early, which limits the size of
+	// its response.
 	maxProblems = 100
 )
 
 // Verify checks that a backup's objects exist and are intact.
 //
-// Each catalog must decode and agree with the backup's pointer to it, and its pieces must pass
-// CheckDataObjects. With q.Deep, every batch is read too. A large backup takes longer than one request
-// may, so Verify works for a few seconds and returns its position in Next. Call it again with the
-// answer's backup and Next, until Next is empty. Nothing is remembered between calls, so any broker
-// can continue. Missing or damaged objects are reported in Problems. An error means that the check
-// could not be made.
+// Each catalog must decode and match the backup's pointer to it, and its data objects must pass
+// CheckDataObjects. With q.Deep, every batch is read too. A large backup takes longer than one
+// request may, so Verify works for a few seconds and returns its position in Next. Call it again
+// with the response's backup and Next, until Next is empty. It keeps no state between calls, so any
+// broker can continue. Missing or corrupt objects are reported in Problems. An error means that the
+// check could not be made.
 func Verify(ctx context.Context, store objstore.Store, q kctlmsg.VerifyBackupRequest) (kctlmsg.VerifyBackupResponse, error) {
 	backup, err := findBackup(ctx, store, q.Backup)
 	if err != nil {
@@ -104,8 +104,8 @@ func findBackup(ctx context.Context, store objstore.Store, text string) (*archiv
 	return backup, err
 }
 
-// describeWithLagging is like Describe, and also names the first partitions that lack their newest
-// records.
+// describeWithLagging is like Describe, and also lists the first partitions that are missing their
+// newest records.
 func describeWithLagging(p *archive.Backup) kctlmsg.Backup {
 	d := Describe(p.BackupHeader)
 	for _, c := range p.Ranges {
@@ -125,8 +125,8 @@ type verifier struct {
 	deep       bool
 	parts      []*verifiedPartition
 	part, span int
-	// after is a backup whose batches were just read, or nil. damaged are its objects that were not in
-	// order.
+	// after is a backup whose batches were just verified, or nil. corrupt lists its objects that
+	// failed the verification.
 	after   *archive.Backup
 	corrupt []string
 	resp    kctlmsg.VerifyBackupResponse
@@ -140,16 +140,16 @@ type verifiedPartition struct {
 	spans   []span // nil until the partition's catalog is read; then never empty
 }
 
-// span is a unit of verification: the blocks of a piece that begin at the bytes [from,
-// from+spanBytes). The first span of each partition is special. It has no piece, and carries the
-// problems that were found in the catalog and by CheckDataObjects.
+// span is a unit of verification: the blocks of a data object that begin at the bytes [from,
+// from+spanBytes). The first span of each partition is special. It has no data object, and carries
+// the problems that were found in the catalog and by CheckDataObjects.
 type span struct {
 	part           *verifiedPartition
 	obj            archive.DataObject
 	from           int64
 	objects, bytes int64
 	problems       []problem
-	read           bool // the piece's batches were read for an earlier backup
+	read           bool // the object's batches were read for an earlier backup
 }
 
 type problem struct {
@@ -184,7 +184,7 @@ func (v *verifier) checkNextSpans(ctx context.Context) error {
 				v.resp.CorruptObjects = append(v.resp.CorruptObjects, key)
 			}
 			n := kctlmsg.Note{Topic: s.part.topic, Text: fmt.Sprintf("%s-%d: %v", s.part.topic, s.part.ID.Partition, p.err)}
-			// Several spans of one piece may report the same damaged index.
+			// Several spans of one data object may report the same corrupt index.
 			if i < maxProblems && !slices.Contains(v.resp.Problems, n) {
 				v.resp.Problems = append(v.resp.Problems, n)
 			}
@@ -228,8 +228,8 @@ func (v *verifier) loadCatalog(ctx context.Context, p *verifiedPartition) error 
 	return nil
 }
 
-// alreadyRead returns the pieces of a partition whose batches the check of the earlier backup has
-// found intact.
+// alreadyRead returns the data objects of a partition whose batches were found intact in the
+// verification of the earlier backup.
 func (v *verifier) alreadyRead(ctx context.Context, p *verifiedPartition) map[metadata.ObjectName]bool {
 	if v.after == nil || !v.after.Pointer(p.ID).Exists() {
 		return nil
@@ -250,13 +250,14 @@ func (p *verifiedPartition) key(kind archive.Kind, name metadata.ObjectName) arc
 	return archive.Key{Kind: kind, Partition: p.ID, Name: name}
 }
 
-// samples limits from how many of a partition's archived objects (pieces) CheckDataObjects reads a byte.
+// samples limits the number of a partition's data objects from which CheckDataObjects reads a byte.
 const samples = 4
 
-// CheckDataObjects returns for each piece nil, or why it cannot be read. It compares the names and sizes
-// of all pieces with a listing of the store. It also reads a byte of the oldest piece and of a few
-// more, to test their encryption keys: the catalog has the newest key, so reading the catalog does
-// not show that an older key is gone. A piece that was found damaged before is read whole.
+// CheckDataObjects returns, for each data object, nil or the reason why it cannot be read. It
+// compares the names and sizes of all objects with a listing of the store. It also reads a byte of
+// the oldest object and of a few more, to test their encryption keys: the catalog uses the newest
+// key, so reading the catalog does not reveal that an older key is missing. An object that was
+// found corrupt before is read completely.
 func CheckDataObjects(ctx context.Context, store objstore.Store, id metadata.PartitionID, dataObjects []archive.DataObject,
 ) (problems []error, _ error) {
 	sizes, marked := map[archive.Key]int64{}, map[archive.Key]bool{}
@@ -280,7 +281,7 @@ func CheckDataObjects(ctx context.Context, store objstore.Store, id metadata.Par
 			problems[i] = &archive.CorruptionError{
 				Key: key.String(), Reason: fmt.Sprintf("its size is %d bytes, expected %d", size, obj.ObjectBytes()),
 			}
-		case marked[key]: // somebody may have brought the object back since
+		case marked[key]: // an operator may have recovered the object since
 			problems[i] = storereader.Partition{Store: store, ID: id}.Check(ctx, obj)
 		case i%(len(dataObjects)/samples+1) == 0:
 			problems[i] = store.GetRange(ctx, key.String(), size-1, make([]byte, 1))
@@ -294,7 +295,7 @@ func CheckDataObjects(ctx context.Context, store objstore.Store, id metadata.Par
 
 func (p *verifiedPartition) checkCatalog(c *archive.Catalog) error {
 	have, want := c.Pointer(p.pointer.Catalog, 0), p.pointer
-	// A catalog that was rebuilt does not know the size of the pieces that its stand-ins are for.
+	// A rebuilt catalog does not know the size of the data objects that its placeholders represent.
 	sizeFits := have.Bytes == want.Bytes || slices.ContainsFunc(c.DataObjects, archive.DataObject.IsPlaceholder)
 	if have.End == want.End && sizeFits && have.LastEpoch == want.LastEpoch {
 		return nil
@@ -305,7 +306,7 @@ func (p *verifiedPartition) checkCatalog(c *archive.Catalog) error {
 	}
 }
 
-// check reads and verifies a span's batches. It records damage in s.problems, and returns other
+// check reads and verifies a span's batches. It records corruption in s.problems, and returns other
 // errors.
 func (s *span) check(ctx context.Context) error {
 	if s.obj.Bytes == 0 || s.read {

@@ -1,6 +1,6 @@
-// Package gc is the garbage collection of the object store. It deletes expired backups (points),
-// and the pieces and catalogs that nothing needs. No other code deletes them. archive.PlanGC and
-// archive.LiveSet decide what is garbage.
+// Package gc implements garbage collection for the object store. A Collector runs on the
+// controller, and deletes expired backups, and the data objects and catalogs that nothing needs. No
+// other code deletes them. archive.PlanGC and archive.LiveSet decide what is garbage.
 package gc
 
 import (
@@ -32,7 +32,7 @@ type Options struct {
 	// Image returns a metadata image with all changes committed before the call. It fails if this
 	// broker is no longer the controller.
 	Image func(context.Context) (*metadata.Image, error)
-	// WriteInterim writes an interim point, a partial backup of what is uploaded so far (see
+	// WriteInterim writes an interim backup, a partial backup of what is uploaded so far (see
 	// archive.BackupHeader). It first waits for any backup that is being written.
 	WriteInterim func(context.Context) error
 	// Protected returns those of the store's backups that must stay even if they have expired.
@@ -45,16 +45,17 @@ type Options struct {
 
 // Collector collects garbage for one controller in one Raft term.
 //
-// A wrong deletion is a loss that no replica can repair, so whatever a sweep cannot read or
-// confirm, it keeps. Expired backups are deleted before their pieces and catalogs, so an
-// interrupted sweep leaves no backup that lacks objects. A store's listing may be stale, so the
+// No replica can repair a wrong deletion, so the Collector keeps whatever it cannot read or
+// confirm. Expired backups are deleted before their data objects and catalogs, so an interrupted
+// collection leaves no backup with missing objects. A store's listing may be stale, so the
 // Collector also remembers the backups that it has seen or that this controller has written. Before
 // each batch of deletions it checks again that this broker is the controller, that the cluster owns
-// the store, and that no restore is under way. Sweep must not be called concurrently.
+// the store, and that no restore is in progress. Collect must not be called concurrently.
 type Collector struct {
 	o Options
 	// removing is a lock that is held from listing the backups until some of them are deleted.
-	// Otherwise a sweep and an operator could each delete one of the last two complete backups.
+	// Otherwise garbage collection and an operator could each delete one of the last two complete
+	// backups.
 	removing tasks.Semaphore
 	// clean maps each partition in which the last garbage collection found nothing to delete to a hash
 	// of its old objects and needed catalogs. While that hash stays the same, the partition's catalogs
@@ -76,23 +77,23 @@ type unconfirmedBackup struct {
 	until time.Time
 }
 
-// New makes a Collector.
+// New returns a Collector.
 func New(o Options) *Collector {
 	s := &Collector{o: o, removing: make(tasks.Semaphore, 1)}
 	s.mu.known, s.mu.heads = map[metadata.ObjectName]bool{}, map[metadata.ObjectName]archive.BackupHeader{}
 	return s
 }
 
-// RecordBackup records that a backup is in the store. Garbage collection then looks for that backup even if
-// the store's listing lacks it.
+// RecordBackup records that a backup is in the store. Garbage collection then looks for that backup
+// even if it is missing from the store's listing.
 func (s *Collector) RecordBackup(name metadata.ObjectName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.known[name] = true
 }
 
-// RecordUnconfirmed records a backup whose PUT has failed. The PUT may still take effect, so the objects that
-// the backup needs are kept for Options.Interval.
+// RecordUnconfirmed records a backup whose PUT has failed. The PUT may still take effect, so the
+// objects that the backup needs are kept for Options.Interval.
 func (s *Collector) RecordUnconfirmed(p *archive.Backup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -124,8 +125,8 @@ func (s *Collector) Collect(ctx context.Context) error {
 		return err
 	}
 	generation := metadata.StampOf(im).Generation
-	// Garbage collection goes on even if the interim backup cannot be written: the store may be full,
-	// and then it needs the deletions most.
+	// Garbage collection continues even if the interim backup cannot be written: the store may be
+	// full, and then it needs the deletions most.
 	used, interimErr := s.renewInterim(ctx, generation)
 	if !used {
 		return interimErr
@@ -146,7 +147,7 @@ func (s *Collector) Collect(ctx context.Context) error {
 	}
 	garbage, readErr := s.findGarbage(ctx, needed, old)
 	listed := make([]objstore.Object, len(garbage))
-	for i, k := range garbage { // of an object that is stored in both forms, the next sweep finds the other
+	for i, k := range garbage { // if both an encrypted and a plain form exist, the next run finds the other
 		listed[i] = objstore.Object{Name: k.String(), Encrypted: encrypted[k]}
 	}
 	if err := remove(ctx, s, generation, listed, s.o.Store.DeleteListed); err != nil {
@@ -172,8 +173,8 @@ func (s *Collector) checkMayDelete(ctx context.Context, generation uint32) (*met
 	return im, storereader.CheckOwner(ctx, s.o.Store, im)
 }
 
-// renewInterim writes an interim point, a partial backup of what is uploaded so far, if
-// archive.NeedsInterim says that garbage collection needs one. In a store without any data it
+// renewInterim writes an interim backup, a partial backup of what is uploaded so far, if
+// archive.NeedsInterim reports that garbage collection needs one. In a store without any data it
 // writes nothing, and returns false.
 func (s *Collector) renewInterim(ctx context.Context, generation uint32) (used bool, err error) {
 	l, err := s.Scan(ctx)
@@ -237,7 +238,7 @@ func errUnreadableBackup(name metadata.ObjectName, err error) error {
 }
 
 // findGarbage returns the keys of those objects in old that no needed catalog lists. It skips a
-// partition if one of its needed catalogs is missing or damaged, and then returns an error along
+// partition if one of its needed catalogs is missing or corrupt, and then returns an error along
 // with the other partitions' keys.
 func (s *Collector) findGarbage(
 	ctx context.Context, needed *archive.LiveSet, old map[metadata.PartitionID][]archive.Key,

@@ -44,7 +44,7 @@ func (w *world) uploadSome() {
 
 func (w *world) names() []string { return slices.Sorted(maps.Keys(w.objects)) }
 
-// The sweep deletes nothing if it cannot read a point or confirm the owner.
+// Garbage collection deletes nothing if it cannot read a backup or confirm the owner.
 func TestGCDeletesNothingIfBackupOrOwnerCannotBeConfirmed(t *testing.T) {
 	for name, c := range map[string]struct {
 		uncertainty func(w *world, second *archive.Backup)
@@ -136,8 +136,8 @@ func TestGCWritesNothingToAnUnusedStore(t *testing.T) {
 	}
 }
 
-// The last interim point of a generation may be the only record of topics that the next generation
-// lacks.
+// The last interim backup of a generation may be the only record of topics that the next generation
+// does not have.
 func TestLastInterimBackupOfAGenerationIsKept(t *testing.T) {
 	w := newWorld(t, 1)
 	w.faults = false

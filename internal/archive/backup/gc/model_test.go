@@ -14,9 +14,9 @@ import (
 var seeds = flag.Int("seeds", 60, "how many worlds the model runs")
 
 // This test runs the real garbage collection, metadata and ownership code in a simulated world, in
-// which all other events happen at random, even between the sweep's requests. No object that a
-// backup, a restore or the cluster needs may ever be missing. Once the events stop, two sweeps must
-// leave no other object.
+// which all other events happen at random, even between the collector's requests. No object that a
+// backup, a restore or the cluster needs may ever be missing. Once the events stop, two collections
+// must leave no other object.
 func TestGCDeletesNoLiveObjectAndLeavesNoGarbage(t *testing.T) {
 	removed := 0
 	for seed := range *seeds {
@@ -142,7 +142,8 @@ func (w *world) checkNoGarbage() {
 		ofGeneration := func(o *archive.Backup) bool { return o.Name.Generation == p.Name.Generation }
 		isEarlier := func(o *archive.Backup) bool { return archive.CompareBackups(o.BackupHeader, p.BackupHeader) < 0 }
 		earlier := slices.DeleteFunc(slices.Clone(all), func(o *archive.Backup) bool { return !isEarlier(o) })
-		// A generation's first point stays until it expires, while earlier generations have points.
+		// A generation's first backup is kept until it expires, as long as earlier generations have
+		// backups.
 		adopts := p.Interim && len(earlier) > 0 && !slices.ContainsFunc(earlier, ofGeneration)
 		if !p.NeverExpires() && !adopts {
 			ordinary++

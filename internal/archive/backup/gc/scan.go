@@ -12,9 +12,10 @@ import (
 	"github.com/karstlog/karst/internal/archive/objstore"
 )
 
-// Scan lists the backups in the store, and remembers their names and headers. It reads only the
-// headers that are new or that the listing lacks, and that of the newest complete backup: older
-// ones are deleted in its favour, and a stale listing may still show it after its deletion.
+// Scan lists the backups in the store, and caches their names and headers. It reads only the
+// headers of backups that are new or missing from the listing, and that of the newest complete
+// backup: older backups are deleted in its favour, and a stale listing may still show it after its
+// deletion.
 func (s *Collector) Scan(ctx context.Context) (l backupstore.Listing, _ error) {
 	s.mu.Lock()
 	names := maps.Clone(s.mu.known)

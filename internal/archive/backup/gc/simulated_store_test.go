@@ -50,7 +50,7 @@ func (s store) GetRange(_ context.Context, name string, offset int64, p []byte) 
 	return err
 }
 
-// List is unordered and stale: it may show deleted objects, and lack objects that were written
+// List is unordered and stale: it may show deleted objects, and omit objects that were written
 // under the current controller. Objects from before that controller's term are always listed.
 func (s store) List(_ context.Context, dir string, each func(objstore.Object) error) error {
 	s.interfere()

@@ -44,7 +44,7 @@ type world struct {
 	doomed      map[string]bool // objects for which a DELETE was sent
 	removed     []string
 	lateDeletes [][]string
-	dataObjects map[string][]archive.DataObject // the pieces of each catalog whose upload was ever begun
+	dataObjects map[string][]archive.DataObject // the data objects of each catalog whose upload was ever begun
 	backups     map[string]*archive.Backup      // all backups that were ever stored
 
 	*cluster
@@ -53,12 +53,12 @@ type world struct {
 	deposed    []*archive.Backup // the backups that earlier controllers are still making
 	late       []*archive.Backup // backups whose PUT has failed, and takes effect within an interval
 	lateSince  int64
-	restored   string // the point that a restore reads
+	restored   string // the backup that a restore reads
 	operator   bool   // backup delete is running
 }
 
-// cluster is the state of one cluster. A take-over replaces it, but the old cluster goes on with a
-// sweep that it has begun.
+// cluster is the state of one cluster. A takeover replaces it, but the old cluster continues a
+// garbage collection that it has begun.
 type cluster struct {
 	im        *metadata.Image
 	history   []*metadata.Image // the metadata images of this generation
@@ -156,11 +156,12 @@ func (w *world) elect() {
 	clear(w.fresh)
 }
 
-// step makes one random event happen. A sweep or a recovery never starts inside another event.
+// step makes one random event happen. A garbage collection or a recovery never starts inside
+// another event.
 func (w *world) step() {
 	switch n := w.rand.IntN(100); {
 	case n < 8:
-		_ = w.collect() // injected faults may make the sweep fail
+		_ = w.collect() // injected faults may make the collection fail
 	case n == 8 && w.chance(3):
 		w.recover()
 	default:
@@ -169,7 +170,7 @@ func (w *world) step() {
 }
 
 func (w *world) collect() error {
-	for len(w.deposed) > 0 { // the first sweep of a term waits longer than a PUT takes
+	for len(w.deposed) > 0 { // the first collection of a term waits longer than a PUT takes
 		w.landDeposed()
 	}
 	return w.collector.Collect(context.Background())
@@ -294,8 +295,8 @@ func (w *world) commitOf(id metadata.PartitionID, next metadata.ArchivePointer) 
 	}}}
 }
 
-// beginUpload begins a random change of a partition's archive: it appends, merges or expires
-// pieces, or clears the archive.
+// beginUpload begins a random change of a partition's archive: it appends, merges or expires data
+// objects, or clears the archive.
 func (w *world) beginUpload() {
 	id, _ := w.anyPartition()
 	old := w.pointer(id)
@@ -414,7 +415,7 @@ func (w *world) writeInterim() {
 	w.write(p)
 }
 
-// landDeposed stores the point of an earlier controller, whose leaders may have reported only now.
+// landDeposed stores the backup of an earlier controller, whose leaders may have reported only now.
 func (w *world) landDeposed() {
 	if len(w.deposed) == 0 {
 		return
@@ -435,7 +436,7 @@ func (w *world) land(p *archive.Backup) {
 	w.checkBackup(p)
 }
 
-// stored returns the points in the store, oldest first.
+// stored returns the backups in the store, oldest first.
 func (w *world) stored() (all []*archive.Backup) {
 	for key, p := range w.backups {
 		if w.objects[key] != nil {
@@ -446,7 +447,7 @@ func (w *world) stored() (all []*archive.Backup) {
 	return all
 }
 
-// anyBackup returns a point for which no DELETE is on its way, or nil.
+// anyBackup returns a backup for which no DELETE is pending, or nil.
 func (w *world) anyBackup() *archive.Backup {
 	all := slices.DeleteFunc(w.stored(), func(p *archive.Backup) bool { return w.doomed[archive.BackupKey(p.Name)] })
 	if len(all) == 0 {
@@ -470,7 +471,7 @@ func (w *world) landDelete() {
 	}
 }
 
-// corrupt makes a point or a catalog unreadable for a while.
+// corrupt makes a backup or a catalog unreadable for a while.
 func (w *world) corrupt() {
 	clear(w.unreadable)
 	if w.chance(2) {
@@ -526,7 +527,7 @@ func (w *world) takeOver() {
 	w.writeInterim()
 }
 
-// recover goes back to an earlier image, and claims the store again. No archived record may be
+// recover rolls back to an earlier image, and claims the store again. No archived record may be
 // lost.
 func (w *world) recover() {
 	if len(w.history) == 0 || w.restored != "" {

@@ -1,14 +1,17 @@
-// Package repair finds the objects that the cluster or its backups need and that the object store
-// has lost, and has them stored again. It runs on the controller.
+// Package repair implements the integrity check of the object store: it finds the objects that the
+// cluster or its backups need but that are missing or corrupt, and has them stored again. It runs
+// on the controller. A Checker runs one pass at a time, and a KeyCensus counts the objects by
+// encryption key.
 //
-// A listing shows what is missing or has another size. Only a read shows a changed byte, so
-// readers, `kctl backup verify` and a small sample report such pieces. The audit confirms each
-// report, and leaves a damage mark in the store, which the next listing shows. So all that it knows
-// can be found again: a new controller needs nothing from the last one, and calls no backup good
-// until it has looked. Nothing goes into the metadata log.
+// A listing reveals objects that are missing or have the wrong size. Only a read reveals a changed
+// byte, so such data objects are reported by readers, by `kctl backup verify` and by a small random
+// sample. The check confirms each report, and writes a corruption mark to the store, which the next
+// listing shows. All results can therefore be derived again: a new controller needs no state from
+// the previous one, and reports no backup as good until it has run a check. Nothing is written to
+// the metadata log.
 //
-// A lost catalog is rebuilt from the pieces, and a lost piece is uploaded again by a replica. Both
-// keep their names where they can, which mends the existing backups too.
+// A lost catalog is rebuilt from the data objects, and a lost data object is uploaded again by a
+// replica. Both keep their names where possible, which also repairs the existing backups.
 package repair
 
 import (
@@ -28,53 +31,55 @@ import (
 )
 
 const (
-	// maxSuspects bounds the reports that wait for a pass. Readers repeat theirs.
+	// maxSuspects limits the reports that wait for a pass. Dropping one is harmless, because
+	// readers repeat their reports.
 	maxSuspects = 10_000
-	// maxBackoffFactor is the longest pause before a loss or a failure is looked at again, in units of
-	// Options.RetryBackoff. That is 15 minutes by default.
+	// maxBackoffFactor is the longest backoff before a loss or a failure is checked again, as a
+	// multiple of Options.RetryBackoff. That is 15 minutes by default.
 	maxBackoffFactor = 180
 )
 
-// errNotReady ends a pass while the archive pointers may not be those of the store.
+// errNotReady ends a pass while the cluster's archive pointers may not match the store.
 var errNotReady = errors.New("the cluster does not own the object store yet, or is being restored")
 
-// Options configures an Checker.
+// Options configures a Checker.
 type Options struct {
 	Store objstore.Store
 	// Image returns a metadata image with all changes committed before the call. It fails if this
 	// broker is no longer the controller.
 	Image func(context.Context) (*metadata.Image, error)
 	Scan  func(context.Context) (backupstore.Listing, error)
-	// Repair has a broker carry out m, and returns the pieces that it has stored under their own names.
+	// Repair sends m to a broker, and returns the data objects that the broker has stored under
+	// their original names.
 	Repair       func(_ context.Context, to metadata.BrokerID, m archive.RepairRequest) ([]metadata.ObjectName, error)
 	Compacted    func(im *metadata.Image, topic string) bool
 	Now          func() time.Time
-	RetryBackoff time.Duration // the first pause before a loss or a failure is looked at again
+	RetryBackoff time.Duration // the initial backoff before a loss or a failure is checked again
 	Logger       *slog.Logger
 	OnRepaired   func(objects int)
 }
 
-// Depth says how much a pass looks at. Each depth includes those before it.
+// Depth determines how much a pass checks. Each depth includes the preceding ones.
 type Depth int
 
 const (
-	// DepthSuspects covers the partitions that have a loss or a report.
+	// DepthSuspects covers only the partitions with a known or reported loss.
 	DepthSuspects Depth = iota
-	// DepthListing lists the store, and reads a sample. It reads no catalog of a partition whose objects
-	// were in order at the last pass, and are the same.
+	// DepthListing lists the store, and reads a sample. It skips the catalogs of a partition whose
+	// objects were intact in the last pass and have not changed.
 	DepthListing
 	// DepthFull reads those catalogs too.
 	DepthFull
 )
 
-// Checker audits the store for one controller in one Raft term.
+// Checker checks and repairs the store for one controller in one Raft term.
 type Checker struct {
 	o    Options
 	wake chan struct{}
 
-	// Only Run uses these fields. clean has a hash of the objects of each partition that was in order.
-	// damaged has the pieces that are to be read again, each with an offset of its bad block. retry
-	// has the partitions that the next pass covers at any depth.
+	// Only Run uses these fields. clean has a hash of the objects of each partition that was
+	// intact. corrupt has the data objects that must be read again, each with an offset in its
+	// corrupt block. retry has the partitions that the next pass covers regardless of its depth.
 	clean   map[metadata.PartitionID]uint64
 	corrupt map[metadata.PartitionID]map[metadata.ObjectName]int64
 	retry   map[metadata.PartitionID]bool
@@ -91,13 +96,14 @@ type Checker struct {
 type request struct {
 	depth    Depth
 	suspects map[archive.Key]bool
-	backups  map[metadata.ObjectName]bool // in which suspects were found
-	// invalidates says that no backup counts as good until the pass has looked.
+	backups  map[metadata.ObjectName]bool // the backups in which suspects were found
+	// invalidates indicates that no backup counts as good until this pass has published its
+	// results.
 	invalidates bool
 	done        chan struct{}
 }
 
-// New makes an Checker. Run runs it.
+// New returns a Checker, which does nothing until Run is called.
 func New(o Options) *Checker {
 	return &Checker{
 		o: o, wake: make(chan struct{}, 1), clean: map[metadata.PartitionID]uint64{},
@@ -105,8 +111,8 @@ func New(o Options) *Checker {
 	}
 }
 
-// Run makes the passes that are asked for, one at a time, until ctx ends. After a pass that has
-// failed or left something lost, it makes further ones by itself.
+// Run executes the requested passes, one at a time, until ctx ends. After a pass that has failed or
+// has left a loss unrepaired, it schedules further passes automatically.
 func (a *Checker) Run(ctx context.Context) {
 	backoff := timeutil.Backoff{First: a.o.RetryBackoff, Max: maxBackoffFactor * a.o.RetryBackoff}
 	var again <-chan time.Time
@@ -131,7 +137,8 @@ func (a *Checker) Run(ctx context.Context) {
 	}
 }
 
-// Request asks for a pass that begins after the call. The channel is closed when it has ended.
+// Request requests a pass that begins after the call. The returned channel is closed when that pass
+// has ended.
 func (a *Checker) Request(depth Depth) <-chan struct{} {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -141,7 +148,8 @@ func (a *Checker) Request(depth Depth) <-chan struct{} {
 	return q.done
 }
 
-// Invalidate asks for a pass over the whole store, and lets no backup count as good until then.
+// Invalidate requests a pass over the whole store. No backup counts as good until that pass has
+// run.
 func (a *Checker) Invalidate() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -150,8 +158,9 @@ func (a *Checker) Invalidate() {
 	timeutil.Wake(a.wake)
 }
 
-// ReportLost reports objects that somebody has found missing or damaged, in a backup or, if that is
-// the zero name, in the cluster's archive. Without keys it has only the store's owner checked.
+// ReportLost reports objects that were found to be missing or corrupt, either in a backup or, if
+// backup is the zero name, in the cluster's archive. Without keys, it only triggers a check of the
+// store's owner.
 func (a *Checker) ReportLost(backup metadata.ObjectName, keys []archive.Key) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -185,7 +194,7 @@ func (a *Checker) begin() *request {
 	return q
 }
 
-// end records the outcome of a pass. What a failed pass was asked to do is left for the next one.
+// end records the outcome of a pass. The request of a failed pass is carried over to the next one.
 func (a *Checker) end(q *request, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -200,7 +209,7 @@ func (a *Checker) end(q *request, err error) {
 	maps.Copy(next.backups, q.backups)
 	if errors.Is(err, errNotReady) {
 		a.mu.state = state{}
-	} else if errors.As(err, new(*archive.RejectedError)) { // the store may be another one now
+	} else if errors.As(err, new(*archive.RejectedError)) { // this may be a different store now
 		a.mu.claim = metadata.StoreOwnership{}
 	}
 }

@@ -24,8 +24,8 @@ import (
 
 var id = metadata.PartitionID{Topic: uuid.UUID{1}}
 
-// fixture is a controller in a synctest bubble. The topic t has one partition on brokers 1 and 2, with
-// pieces of two offsets each.
+// fixture is a controller in a synctest bubble. The topic t has one partition on brokers 1 and 2,
+// with data objects of two offsets each.
 type fixture struct {
 	*Checker
 	t           *testing.T
@@ -33,7 +33,7 @@ type fixture struct {
 	im          atomic.Pointer[metadata.Image]
 	random      uint64
 	dataObjects []archive.DataObject
-	disk        map[string][]byte // the pieces that broker 2 can upload again; broker 1 is down
+	disk        map[string][]byte // the data objects that broker 2 can upload again; broker 1 is down
 	stop        func()
 }
 
@@ -54,7 +54,7 @@ func withFixture(t *testing.T, test func(*fixture)) {
 	})
 }
 
-// elect replaces the controller by one that knows nothing.
+// elect replaces the controller with a new one that has no state.
 func (r *fixture) elect() {
 	r.stop()
 	r.Checker = New(Options{
@@ -111,7 +111,7 @@ func (r *fixture) key(obj int) archive.Key {
 	return archive.Key{Kind: archive.KindDataObject, Partition: id, Name: r.dataObjects[obj].Name}
 }
 
-// upload adds n pieces with one catalog.
+// upload adds n data objects with one catalog.
 func (r *fixture) upload(n int) {
 	for range n {
 		var builder archive.DataObjectBuilder
@@ -192,7 +192,7 @@ func TestAnyReplicaRepairsAndRemainingLossesAreReported(t *testing.T) {
 		if s.LastGood != first || s.CorruptBackups != 1 || s.Lost[0].End != 12 || !s.Lost[0].RepairFailed {
 			t.Errorf("the status is %+v", s)
 		}
-		for key, object := range kept { // from the bucket's versions
+		for key, object := range kept { // as if recovered from the bucket's object versions
 			r.store.SetRaw(key, object)
 		}
 		time.Sleep(time.Minute)
@@ -261,7 +261,7 @@ func TestCatalogLostWithADataObjectIsRebuiltWithPlaceholder(t *testing.T) {
 
 		c, err := storereader.Partition{Store: r.store, ID: id}.Catalog(r.t.Context(), r.pointer().Catalog)
 		r.must(err)
-		r.upload(0) // any commit makes the damaged piece old enough for garbage collection
+		r.upload(0) // any commit makes the corrupt object old enough for garbage collection
 		garbage, err := archive.NewLiveSet(r.im.Load()).Garbage(id, []archive.Key{r.key(1)},
 			func(metadata.ObjectName) (*archive.Catalog, error) { return c, nil })
 		if err != nil || len(garbage) > 0 {

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// maxCounted bounds the encrypted objects whose key is known, at 8 bytes each, and maxKeys the
-	// different keys.
+	// maxCounted limits how many encrypted objects have their key remembered, at 8 bytes each.
+	// maxKeys limits the number of distinct keys.
 	maxCounted = 4_000_000
 	maxKeys    = 256
 	// The keys of keyBatch objects are read together, by keyReaders requests at a time.
@@ -30,11 +30,11 @@ const (
 	maxExposedReported = 5
 )
 
-// KeyCensus counts the objects in the store by the key that they need.
+// KeyCensus counts the objects in the store by the encryption key that they need.
 //
-// A listing shows which objects are encrypted, but only their first bytes name the key. So a
-// controller reads those once for each object. That can take an hour after an election, which is
-// why the census is no part of the Checker's pass, for which backups wait.
+// A listing shows which objects are encrypted, but only their first bytes identify the key. So a
+// controller reads those bytes once for each object. That can take an hour after an election, which
+// is why the census is not part of the Checker's pass, for which backups wait.
 type KeyCensus struct {
 	store  objstore.Store
 	hasKey bool
@@ -42,27 +42,27 @@ type KeyCensus struct {
 	wake   chan struct{}
 	last   atomic.Pointer[kctlmsg.EncryptionStatus]
 
-	// Only Run uses these. known has the sorted hashes of the objects under each key. hasUsers is
-	// about the backups in the clear.
+	// Only Run uses these fields. known has the sorted hashes of the objects that are encrypted
+	// with each key. hasUsers records which unencrypted backups contain users.
 	seed     maphash.Seed
 	known    map[string][]uint64
 	hasUsers map[metadata.ObjectName]bool
 }
 
-// NewKeyCensus makes a KeyCensus. hasKey says that this broker encrypts new objects.
+// NewKeyCensus returns a KeyCensus. hasKey indicates that this broker encrypts new objects.
 func NewKeyCensus(store objstore.Store, hasKey bool, now func() time.Time) *KeyCensus {
 	c := &KeyCensus{store: store, hasKey: hasKey, now: now, wake: make(chan struct{}, 1), seed: maphash.MakeSeed()}
 	c.last.Store(&kctlmsg.EncryptionStatus{})
 	return c
 }
 
-// Request asks for a count that begins after the call.
+// Request requests a count that begins after the call.
 func (c *KeyCensus) Request() { timeutil.Wake(c.wake) }
 
-// Last returns what is known. The caller must not change it.
+// Last returns the latest result. The caller must not modify it.
 func (c *KeyCensus) Last() *kctlmsg.EncryptionStatus { return c.last.Load() }
 
-// Run makes the counts that are asked for, and repeats those that fail, until ctx ends.
+// Run executes the requested counts, and retries those that fail, until ctx ends.
 func (c *KeyCensus) Run(ctx context.Context) {
 	backoff := timeutil.Backoff{First: 5 * time.Second, Max: time.Hour}
 	var again <-chan time.Time
@@ -84,7 +84,8 @@ func (c *KeyCensus) Run(ctx context.Context) {
 	}
 }
 
-// findExposed finds the backups with password hashes that were made before there was a key.
+// findExposed finds the unencrypted backups that contain password hashes, which were made before a
+// key was configured.
 func (c *KeyCensus) findExposed(ctx context.Context) error {
 	if !c.hasKey {
 		return nil
@@ -104,7 +105,7 @@ func (c *KeyCensus) findExposed(ctx context.Context) error {
 			} else if err != nil && !backupstore.IsLost(err) {
 				return err
 			}
-			has = err != nil || p.Image.Security().Users.Len() > 0 // damage need not hide the hashes
+			has = err != nil || p.Image.Security().Users.Len() > 0 // a corrupt backup may still expose the hashes
 		}
 		hasUsers[k.Name] = has
 		if has {
@@ -121,7 +122,7 @@ func (c *KeyCensus) findExposed(ctx context.Context) error {
 	return nil
 }
 
-// keyCount is one count of a KeyCensus.
+// keyCount is the state of one run of a KeyCensus.
 type keyCount struct {
 	*KeyCensus
 	sum     kctlmsg.EncryptionStatus

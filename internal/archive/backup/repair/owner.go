@@ -11,10 +11,10 @@ import (
 	"github.com/karstlog/karst/internal/archive/storereader"
 )
 
-// The owner object is the oldest one, so a lifecycle rule deletes it first. It is written again
-// only if the store itself shows that it is this cluster's: it has a backup or a current catalog of
-// this generation, and nothing of a later one. An empty store may as well be a directory that is
-// not mounted, so only the operator can claim it.
+// The owner object is the oldest object, so a bucket lifecycle rule deletes it first. It is
+// rewritten only if the store's content shows that the store belongs to this cluster: it has a
+// backup or a current catalog of this generation, and nothing of a later one. An empty store could
+// also be a directory that is not mounted, so only the operator can claim it.
 
 var errStoreEmptied = archive.Rejectedf(
 	"the object store has no recorded owner, and contains none of this cluster's current objects")
@@ -37,7 +37,7 @@ func (p *pass) checkOwner(ctx context.Context, l backupstore.Listing) error {
 	var err error
 	if cause == nil {
 		err = backupstore.CompareAndSwapOwner(ctx, p.o.Store, archive.Owner{}, archive.OwnerOf(p.im))
-	} else { // no other cluster can take a store whose owner object is damaged
+	} else { // no other cluster can claim a store whose owner object is corrupt
 		err = p.o.Store.Put(ctx, archive.OwnerKey, objstore.Bytes(archive.OwnerOf(p.im).Encode()))
 	}
 	if err == nil {
@@ -49,7 +49,7 @@ func (p *pass) checkOwner(ctx context.Context, l backupstore.Listing) error {
 }
 
 func (p *pass) verifyOwnership(ctx context.Context, l backupstore.Listing) error {
-	im, err := p.o.Image(ctx) // is not older than the list of backups
+	im, err := p.o.Image(ctx) // at least as new as the list of backups
 	if err != nil {
 		return err
 	}

@@ -12,32 +12,33 @@ import (
 	"github.com/karstlog/karst/internal/archive/storereader"
 )
 
-// conflictingSizes is the size of an object that the listing has both encrypted and plain, with two sizes.
+// conflictingSizes is recorded as the size of an object that is listed both encrypted and
+// unencrypted, with different sizes.
 const conflictingSizes = -1
 
-// partitionCheck is one partition in one pass.
+// partitionCheck is the state of one partition in one pass.
 type partitionCheck struct {
 	*pass
 	storereader.Partition
 	topic      string
-	topicImage *metadata.Image // has the topic, which the cluster may have deleted
-	refs       []reference     // the cluster's comes first
+	topicImage *metadata.Image // contains the topic, even if the cluster has since deleted it
+	refs       []reference     // the cluster's own reference comes first
 
 	sizes  map[uint64]int64 // of the listed objects, by the random part of their names
 	marked map[metadata.ObjectName]bool
-	// suspects are the pieces whose batches are to be read, each with the offset to try first.
+	// suspects are the data objects whose batches must be read, each with the offset to try first.
 	suspects map[metadata.ObjectName]int64
 	reported bool
-	// keyMissing has the pieces that are encrypted with a key which this broker lacks.
+	// keyMissing has the data objects that are encrypted with a key that this broker does not have.
 	keyMissing map[metadata.ObjectName]bool
 
 	losses []Loss
-	// lostObjects has the lost pieces of each catalog that is itself in order.
+	// lostObjects has the lost data objects of each catalog that is itself intact.
 	lostObjects map[metadata.ObjectName][]archive.DataObject
-	failure     error // the first that mending has met
+	failure     error // the first error of a repair
 }
 
-// reference is a pointer of the cluster, or of a backup.
+// reference is an archive pointer of the cluster, or of a backup.
 type reference struct {
 	metadata.ArchivePointer
 	backup metadata.ObjectName
@@ -60,7 +61,7 @@ func (p *partitionCheck) suspect(k archive.Key) {
 	}
 }
 
-// addListed takes an entry of a listing: the object k, or its damage mark.
+// addListed records an entry of a listing: the object k or, if marks is set, its corruption mark.
 func (p *partitionCheck) addListed(k archive.Key, marks bool, size int64) {
 	if p.sizes == nil {
 		p.sizes, p.marked = map[uint64]int64{}, map[metadata.ObjectName]bool{}
@@ -101,7 +102,8 @@ func (p *partitionCheck) digest() (sum uint64) {
 	return sum
 }
 
-// checkIfChanged finds the partition's losses, unless nothing has changed since it had none.
+// checkIfChanged finds the partition's losses, unless nothing has changed since a pass that found
+// none.
 func (p *partitionCheck) checkIfChanged(ctx context.Context) error {
 	sum, clean := p.clean[p.ID]
 	if clean && sum == p.digest() && p.q.depth < DepthFull && !p.reported {
@@ -113,8 +115,9 @@ func (p *partitionCheck) checkIfChanged(ctx context.Context) error {
 	return p.checkAgain(ctx)
 }
 
-// checkAgain finds the losses with the newest pointer and a new listing, and without the backups
-// that are gone. Garbage collection may rightly have deleted what the pass began with.
+// checkAgain repeats the check with the newest pointer and a new listing, and without the backups
+// that have been deleted. Garbage collection may have legitimately deleted objects that were needed
+// when the pass began.
 func (p *partitionCheck) checkAgain(ctx context.Context) error {
 	im, err := p.o.Image(ctx)
 	if err != nil {
@@ -170,7 +173,8 @@ func (p *partitionCheck) loss(u reference, object archive.Key, start, end int64)
 	}
 }
 
-// findLost returns those of the pieces that are lost. verdicts remembers the pieces that were read.
+// findLost returns those of dataObjects that are lost. results caches the outcome for each object
+// that was read.
 func (p *partitionCheck) findLost(ctx context.Context, dataObjects []archive.DataObject, results map[metadata.ObjectName]bool,
 ) (all []archive.DataObject, err error) {
 	for _, obj := range dataObjects {
@@ -184,7 +188,7 @@ func (p *partitionCheck) findLost(ctx context.Context, dataObjects []archive.Dat
 		case suspected:
 			lost, err = p.isCorrupt(ctx, obj)
 			results[obj.Name] = lost
-		case !listed: // a listing may lack an object that was written recently
+		case !listed: // a recently written object may be missing from a listing
 			_, err = p.Index(ctx, obj)
 			lost, err = classifyReadError(err)
 			results[obj.Name] = lost
@@ -198,8 +202,8 @@ func (p *partitionCheck) findLost(ctx context.Context, dataObjects []archive.Dat
 	return all, nil
 }
 
-// classifyReadError says whether the error of a read means that a piece is lost, and returns any other error.
-// A controller that has no key at all cannot tell.
+// classifyReadError reports whether the error of a read means that a data object is lost, and
+// returns any other error. A controller that has no encryption key at all cannot determine that.
 func classifyReadError(err error) (lost bool, _ error) {
 	if backupstore.IsLost(err) && !errors.Is(err, objstore.ErrNoKey) {
 		return true, nil
@@ -207,8 +211,8 @@ func classifyReadError(err error) (lost bool, _ error) {
 	return false, err
 }
 
-// isCorrupt reads a suspected piece, and sets or removes its damage mark. It begins with the block
-// that was bad before, so a piece that stays damaged is not downloaded again and again.
+// isCorrupt reads a suspect data object, and writes or removes its corruption mark. It begins with
+// the block that was corrupt before, so an object that stays corrupt is not downloaded repeatedly.
 func (p *partitionCheck) isCorrupt(ctx context.Context, obj archive.DataObject) (bool, error) {
 	at, cause := p.suspects[obj.Name], error(nil)
 	if at > 0 {
@@ -230,13 +234,14 @@ func (p *partitionCheck) isCorrupt(ctx context.Context, obj archive.DataObject) 
 	}
 	p.suspects[obj.Name], p.keyMissing[obj.Name] = at, errors.Is(cause, objstore.ErrWrongKey)
 	if !p.marked[obj.Name] && !errors.Is(cause, objstore.ErrNotFound) {
-		// This controller knows of the damage without the mark, and each pass tries again.
+		// The error can be ignored: this controller knows of the corruption without the mark, and
+		// each pass tries again.
 		_ = p.o.Store.Put(ctx, archive.CorruptionMarkKey(p.key(obj.Name)), objstore.Bytes([]byte(cause.Error()+"\n")))
 	}
 	return true, nil
 }
 
-// readBlock reads and verifies a piece's index, and the block that has an offset.
+// readBlock reads and verifies a data object's index, and the block that contains offset.
 func (p *partitionCheck) readBlock(ctx context.Context, obj archive.DataObject, offset int64) error {
 	cursor := p.Open(&archive.Catalog{DataObjects: []archive.DataObject{obj}}, offset)
 	cursor.RangeBytes = 1
@@ -244,8 +249,8 @@ func (p *partitionCheck) readBlock(ctx context.Context, obj archive.DataObject, 
 	return err
 }
 
-// readAll reads and verifies a whole piece. With an error, it returns an offset of the block that
-// it could not read.
+// readAll reads and verifies a whole data object. With an error, it returns an offset in the block
+// that it could not read.
 func (p *partitionCheck) readAll(ctx context.Context, obj archive.DataObject) (int64, error) {
 	index, err := p.Index(ctx, obj)
 	if err != nil {

@@ -15,14 +15,15 @@ import (
 
 const (
 	// A pass covers the newest complete backups, the oldest one, the newest of those that never
-	// expire, and those in which something was found. Reading all would cost a request for each
-	// backup and partition, and those in between have nearly the same pieces.
+	// expire, and those with a reported loss. Reading all backups would cost a request for each
+	// backup and partition, and the ones in between reference nearly the same data objects.
 	newestBackups, nonExpiringBackups, reportedBackups = 2, 16, 16
-	// maxListedIndividually is the most partitions that are listed one by one, and not with the whole store.
+	// maxListedIndividually is the maximum number of partitions that are listed one by one, instead
+	// of listing the whole store.
 	maxListedIndividually = 8
 )
 
-// pass is one look at the store.
+// pass is one run of the integrity check.
 type pass struct {
 	*Checker
 	q              *request
@@ -30,7 +31,7 @@ type pass struct {
 	lineage        archive.Lineage
 	backups        []archive.BackupHeader // those that the pass covers, oldest first
 	parts          map[metadata.PartitionID]*partitionCheck
-	corruptBackups []Loss // the backups whose own object is damaged
+	corruptBackups []Loss // the backups whose own object is corrupt
 }
 
 func (a *Checker) pass(ctx context.Context, q *request) error {
@@ -65,7 +66,7 @@ func (a *Checker) pass(ctx context.Context, q *request) error {
 	return p.checkAndRepair(ctx)
 }
 
-// findReferences finds the catalogs that the cluster and the chosen backups name.
+// findReferences finds the catalogs that the cluster and the chosen backups reference.
 func (p *pass) findReferences(ctx context.Context, l backupstore.Listing) error {
 	p.mu.Lock()
 	if p.mu.claim != metadata.ArchivesOf(p.im).Ownership() {
@@ -77,7 +78,8 @@ func (p *pass) findReferences(ctx context.Context, l backupstore.Listing) error 
 	}
 	p.mu.Unlock()
 	chosen := p.choose(l.Headers, reported)
-	// An older backup that moves up may become the good one, so all its partitions must be looked at.
+	// An older backup that is newly covered may become the last good one, so all its partitions
+	// must be checked.
 	if slices.ContainsFunc(chosen, func(h archive.BackupHeader) bool {
 		return !slices.Contains(p.covered, h) && len(p.covered) > 0 &&
 			archive.CompareBackups(h, p.covered[len(p.covered)-1]) < 0
@@ -143,7 +145,8 @@ func (p *pass) mayBeGood(h archive.BackupHeader) bool {
 	return !h.Partial && !p.lineage.IsAbandoned(h)
 }
 
-// addReference adds a use to a partition, if the pass covers that. im has the partition's topic.
+// addReference adds a reference to a partition, if the pass covers that partition. im contains the
+// partition's topic.
 func (p *pass) addReference(im *metadata.Image, id metadata.PartitionID, u reference) {
 	t, ok := im.TopicByID(id.Topic)
 	if !ok || !u.Exists() || p.q.depth == DepthSuspects && !p.retry[id] {
@@ -159,8 +162,8 @@ func (p *pass) addReference(im *metadata.Image, id metadata.PartitionID, u refer
 	p.parts[id].refs = append(p.parts[id].refs, u)
 }
 
-// list gives each partition its objects in the store, and the suspects among them. It deletes the
-// damage marks of pieces that are gone.
+// list lists the store, and assigns each partition its objects and the suspects among them. It
+// deletes the corruption marks of data objects that no longer exist.
 func (p *pass) list(ctx context.Context) error {
 	for k := range p.q.suspects {
 		if part := p.parts[k.Partition]; part != nil {
@@ -191,7 +194,7 @@ func (p *pass) list(ctx context.Context) error {
 	return nil
 }
 
-// parseListedKey parses the key of a piece or a catalog, or that of a piece's damage mark.
+// parseListedKey parses the key of a data object, a catalog or a corruption mark.
 func parseListedKey(name string) (k archive.Key, marks, ok bool) {
 	if k, ok := archive.ParseCorruptionMark(name); ok {
 		return k, true, true
@@ -201,7 +204,7 @@ func parseListedKey(name string) (k archive.Key, marks, ok bool) {
 }
 
 func (p *pass) dropMark(ctx context.Context, obj archive.Key) {
-	_ = p.o.Store.Delete(ctx, archive.CorruptionMarkKey(obj)) // a mark that stays costs one more read
+	_ = p.o.Store.Delete(ctx, archive.CorruptionMarkKey(obj)) // a leftover mark costs one more read
 }
 
 func (p *pass) all() []*partitionCheck { return slices.Collect(maps.Values(p.parts)) }
@@ -210,7 +213,8 @@ func forEachPartition(parts []*partitionCheck, do func(*partitionCheck) error) e
 	return backupstore.ForEachParallel(len(parts), func(i int) error { return do(parts[i]) })
 }
 
-// checkAndRepair finds the losses and publishes them. It then mends them, and publishes what is left.
+// checkAndRepair finds the losses and publishes them. It then repairs them, and publishes those
+// that remain.
 func (p *pass) checkAndRepair(ctx context.Context) error {
 	parts := p.all()
 	if err := forEachPartition(parts, func(part *partitionCheck) error { return part.checkIfChanged(ctx) }); err != nil {
@@ -242,12 +246,13 @@ func (p *pass) checkAndRepair(ctx context.Context) error {
 	return err
 }
 
-// publish makes the pass's findings the auditor's state. tried says that it has tried to mend them.
+// publish makes the pass's results the Checker's state. tried indicates that the pass has tried to
+// repair the losses.
 func (p *pass) publish(tried bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	found := slices.Clone(p.corruptBackups)
-	for _, l := range p.mu.found { // of the partitions that this pass has not covered
+	for _, l := range p.mu.found { // keep the losses of partitions that this pass has not covered
 		covered := p.q.depth > DepthSuspects || p.parts[l.Object.Partition] != nil || l.Object.Kind == archive.KindBackup
 		if !covered && slices.ContainsFunc(p.backups, func(h archive.BackupHeader) bool { return h.Name == l.Backup }) {
 			found = append(found, l)
@@ -266,7 +271,7 @@ func (p *pass) publish(tried bool) {
 			p.mu.good = h
 		}
 	}
-	// A backup that was made during the pass has what the cluster's archive has.
+	// A backup that was made during the pass references the same objects as the cluster's archive.
 	if w := p.mu.written; w.TimeMillis != 0 && !corrupt[w.Name] && !slices.ContainsFunc(found, Loss.live) {
 		p.mu.good = w
 	}

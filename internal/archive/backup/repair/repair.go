@@ -13,13 +13,14 @@ import (
 	"github.com/karstlog/karst/internal/archive/storereader"
 )
 
-// repair has a partition's lost objects stored again: first the catalogs, which may show further
-// losses, and then the pieces. It leaves in p.losses what is still lost.
+// repair has a partition's lost objects stored again: first the catalogs, which may reveal further
+// losses, and then the data objects. It leaves the remaining losses in p.losses.
 func (p *partitionCheck) repair(ctx context.Context) error {
 	rebuilt := map[metadata.ObjectName]bool{}
 	for _, u := range p.refs {
 		lost, exists := p.lostObjects[u.Catalog]
-		// Looking for pieces that are back reads many indexes, so it waits for the next listing.
+		// Searching for data objects that have reappeared reads many indexes, so it is done only in
+		// passes that list the store.
 		again := p.q.depth > DepthSuspects && u.hasOwnPlaceholder(lost)
 		if (!exists || again) && !rebuilt[u.Catalog] {
 			rebuilt[u.Catalog] = true
@@ -52,17 +53,19 @@ func (p *partitionCheck) recordFailure(err error) {
 	}
 }
 
-// hasOwnPlaceholder reports whether the pieces have a stand-in that was made for the use's catalog. Only
-// that catalog's pointer has the figures by which the lost pieces are recognized.
+// hasOwnPlaceholder reports whether dataObjects contains a placeholder that was created for u's
+// catalog. Only that catalog's pointer has the sizes and timestamps by which the lost data objects
+// can be recognized.
 func (u reference) hasOwnPlaceholder(dataObjects []archive.DataObject) bool {
 	return slices.ContainsFunc(dataObjects, func(p archive.DataObject) bool {
 		return p.IsPlaceholder() && p.Name.Stamp == u.Catalog.Stamp
 	})
 }
 
-// rebuild stores a lost catalog again under its own name. If pieces are lost too, it does so only
-// with placeholders. The cluster's catalog gets those, so that uploads go on and the other records are
-// served, and is rebuilt again when the pieces are back. A backup's catalog is left to its restore.
+// rebuild stores a lost catalog again under its original name. If data objects are lost too, it
+// does so only if placeholders is set. The cluster's current catalog gets placeholders, so that
+// uploads continue and the other records can be served, and is rebuilt again when the data objects
+// reappear. A backup's catalog is instead rebuilt when the backup is restored.
 func (p *partitionCheck) rebuild(ctx context.Context, u reference, placeholders bool) error {
 	q := storereader.LostCatalog{ID: p.ID, Pointer: u.ArchivePointer, Compacted: p.o.Compacted(p.topicImage, p.topic)}
 	origins := backupstore.NewHistory(p.o.Store).OriginOf
@@ -85,7 +88,8 @@ func (p *partitionCheck) rebuild(ctx context.Context, u reference, placeholders 
 	if err != nil {
 		return err
 	}
-	// That may have taken long. Somebody may have brought the catalog back, or taken the store over.
+	// The rebuild may have taken a long time. Meanwhile an operator may have recovered the catalog,
+	// or another cluster may have taken over the store.
 	switch there, err := p.Catalog(ctx, u.Catalog); {
 	case storereader.IsMissingOrCorrupt(err):
 	case err != nil || !u.hasOwnPlaceholder(there.DataObjects):
@@ -103,10 +107,10 @@ func (p *partitionCheck) rebuild(ctx context.Context, u reference, placeholders 
 	return nil
 }
 
-// reupload asks one replica after the other for the lost pieces. It then asks the leader to
-// replace those of the cluster's archive that none has given.
+// reupload asks the replicas, one after the other, to upload the lost data objects. It then asks
+// the leader to replace those objects of the cluster's archive that no replica could upload.
 func (p *partitionCheck) reupload(ctx context.Context, at *metadata.Partition) {
-	settled := map[metadata.ObjectName]bool{} // pieces that are mended, or that all replicas were asked for
+	settled := map[metadata.ObjectName]bool{} // objects that are repaired, or were requested from all replicas
 	for _, u := range p.refs {
 		var left []metadata.ObjectName
 		for _, obj := range p.lostObjects[u.Catalog] {
@@ -123,7 +127,8 @@ func (p *partitionCheck) reupload(ctx context.Context, at *metadata.Partition) {
 	}
 }
 
-// requestRepair has a broker carry out m, and returns the pieces that it has not stored under their names.
+// requestRepair sends m to a broker, and returns the data objects that the broker has not stored
+// under their original names.
 func (p *partitionCheck) requestRepair(ctx context.Context, to metadata.BrokerID, m archive.RepairRequest) (left []metadata.ObjectName) {
 	if len(m.DataObjects) == 0 {
 		return nil

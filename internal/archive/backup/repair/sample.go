@@ -11,9 +11,10 @@ import (
 	"github.com/karstlog/karst/internal/archive/storereader"
 )
 
-// A sample has at most so many partitions, pieces and bytes, however large the store is. It shows
-// within hours that a store gives wrong bytes or that a key is gone. It does not replace
-// `kctl backup verify --deep`, which finds a single damaged piece.
+// These constants limit the partitions, data objects and bytes of a sample, however large the store
+// is. Sampling detects within hours that a store returns wrong bytes or that an encryption key is
+// missing. It does not replace `kctl backup verify --deep`, which finds a single corrupt data
+// object.
 const samplePartitions, sampleObjects, sampleBytes = 32, 64, 8 << 20
 
 type sampled struct {
@@ -22,8 +23,8 @@ type sampled struct {
 	lost bool
 }
 
-// sample reads random pieces of the newest backup and of the cluster's archive: small ones whole,
-// and one block of the others. Those that are damaged become suspects.
+// sample reads random data objects of the newest backup and of the cluster's archive: small ones
+// completely, and one block of the others. Corrupt objects become suspects.
 func (p *pass) sample(ctx context.Context) error {
 	var newest metadata.ObjectName
 	for _, h := range p.backups {
@@ -63,7 +64,8 @@ func (p *pass) sample(ctx context.Context) error {
 	return nil
 }
 
-// sampleCandidates returns random pieces that the partition has in the cluster's archive or in a backup.
+// sampleCandidates returns random data objects that the partition has in the cluster's archive or
+// in the given backup.
 func (p *partitionCheck) sampleCandidates(ctx context.Context, backup metadata.ObjectName) (all []sampled, _ error) {
 	seen := map[metadata.ObjectName]bool{}
 	for _, u := range p.refs {

@@ -14,38 +14,39 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// maxReported bounds the partitions that a status or a backup names, and the ranges of each.
+// maxReported limits how many partitions a status or a backup lists, and how many ranges of each.
 const maxReported = 20
 
-// Loss is an object that is needed, and missing or damaged.
+// Loss describes an object that is needed, but missing or corrupt.
 type Loss struct {
 	Object archive.Key
 	Topic  string
 	archive.Range
 	// Backup is the backup that needs the object, or the zero name if the cluster's archive does.
 	Backup metadata.ObjectName
-	// Failure says why a replica that may have the records has not uploaded them.
+	// Failure is the reason why a replica that may have the records has not uploaded them.
 	Failure error
-	// KeyMissing says that the object is there, but encrypted with a key that is not in karst.store.key.
+	// KeyMissing indicates that the object exists, but is encrypted with a key that is not in
+	// karst.store.key.
 	KeyMissing bool
 }
 
 func (l Loss) live() bool { return l.Backup == metadata.ObjectName{} }
 
-// within reports whether the loss is in the cluster's archive, and that still had its offsets when
-// p was the partition's pointer.
+// within reports whether the loss is in the cluster's archive, and affects offsets that the archive
+// still had when p was the partition's pointer.
 func (l Loss) within(p metadata.ArchivePointer) bool {
 	return l.live() && p.Exists() && l.End > p.Start
 }
 
 // state is what the passes have found.
 type state struct {
-	claim metadata.StoreOwnership // under which the whole store was looked at; zero if it was not
-	// found has the losses that are known, and lost those that a pass has failed to mend.
+	claim metadata.StoreOwnership // the claim under which the whole store was checked; zero if it was not
+	// found has all known losses, and lost has those that a pass has failed to repair.
 	found, lost []Loss
-	lineage     archive.Lineage // the cluster's descent
-	// good is the newest complete backup on that line without a loss; an earlier owner may have made
-	// it. written is one that was made since the running pass began.
+	lineage     archive.Lineage // the cluster's lineage
+	// good is the newest complete backup in that lineage without a loss; an earlier owner may have
+	// made it. written is a backup that was made since the running pass began.
 	good, written    archive.BackupHeader
 	checked, sampled time.Time
 	err              error // of the last pass
@@ -58,8 +59,8 @@ func (a *Checker) RecordBackup(h archive.BackupHeader) {
 	a.mu.good, a.mu.written = h, h
 }
 
-// IsClean reports whether the store was looked at under the claim in im, and nothing is in doubt
-// or lost in the cluster's archive.
+// IsClean reports whether the store was checked under the claim in im, no report awaits
+// confirmation, and the cluster's archive has no loss.
 func (a *Checker) IsClean(im *metadata.Image) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -72,8 +73,9 @@ func (a *Checker) isUpToDateLocked(im *metadata.Image) bool {
 	return claim.State == metadata.OwnershipHeld && a.mu.claim == claim && !invalidates(a.mu.next) && !invalidates(a.mu.running)
 }
 
-// ProtectedBackups returns the backups that may be the newest good one: that which is known to be good, and
-// the later ones that no pass has covered. heads are those of the store, oldest first.
+// ProtectedBackups returns the backups that may be the newest good one, and so must not expire: the
+// one that is known to be good, and the later ones that no pass has covered. heads are the headers
+// of the store's backups, oldest first.
 func (a *Checker) ProtectedBackups(im *metadata.Image, heads []archive.BackupHeader) map[metadata.ObjectName]bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -90,8 +92,8 @@ func (a *Checker) ProtectedBackups(im *metadata.Image, heads []archive.BackupHea
 	return spared
 }
 
-// IncompleteReasons returns why a new backup must not be called complete: it needs an object that is lost, or
-// the store could not be looked at.
+// IncompleteReasons returns why a new backup must not be reported as complete: it needs an object
+// that is lost, or the store could not be checked.
 func (a *Checker) IncompleteReasons(p *archive.Backup) (notes []kctlmsg.Note) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -110,7 +112,7 @@ func (a *Checker) IncompleteReasons(p *archive.Backup) (notes []kctlmsg.Note) {
 	return notes
 }
 
-// FillStatus fills in the fields of a status that say which backup is good and what is lost.
+// FillStatus sets the fields of a status that report the last good backup and the losses.
 func (a *Checker) FillStatus(im *metadata.Image, s *kctlmsg.BackupStatus) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -21,13 +21,13 @@ import (
 type chooser struct {
 	*backupReader
 	q kctlmsg.RestoreRequest
-	// all has every backup, and history those on line, the descent of the store's owner.
+	// all has every backup. history has only those in lineage, the lineage of the store's owner.
 	all, history *backupstore.History
 	lineage      archive.Lineage
 
 	backupstore.Listing                               // the backups near the chosen one
-	corrupt             map[metadata.ObjectName]error // backups with an intact header whose rest is lost
-	tried               map[plan.Choice]bool          // choices that lack the topic
+	corrupt             map[metadata.ObjectName]error // backups with an intact header and an unreadable body
+	tried               map[plan.Choice]bool          // choices that do not contain the topic
 	searchDeadline      time.Time                     // ends the search for the topic
 }
 
@@ -38,8 +38,8 @@ func newChooser(src *backupReader, q kctlmsg.RestoreRequest) *chooser {
 	}
 }
 
-// choose reads the backups. For the restore of a single topic it goes back through older backups
-// until one has the topic, which may have been deleted a while ago.
+// choose selects and reads the backups. For the restore of a single topic it searches ever older
+// backups until one has the topic, which may have been deleted a while ago.
 func (c *chooser) choose(ctx context.Context) (err error) {
 	if c.lineage, err = c.all.OwnerLineage(ctx); err != nil {
 		return err
@@ -111,18 +111,19 @@ func (c *chooser) chooseIn(ctx context.Context, w backupstore.Window) (bool, err
 	return false, c.explain(plan.TopicNotFound(c.Headers, c.q))
 }
 
-// skipped returns the unreadable backups from chosen on that the request may mean.
+// skipped returns the unreadable backups, from the stamp chosen on, that might match the request.
 func (c *chooser) skipped(chosen metadata.Stamp) []backupstore.UnreadableBackup {
 	return slices.DeleteFunc(slices.Clone(c.Unreadable), func(u backupstore.UnreadableBackup) bool {
-		// A backup that follows one from after the requested time is after that time too.
+		// A backup that follows one made after the requested time was also made after that time.
 		return u.Name.Compare(chosen) < 0 || slices.ContainsFunc(c.Headers, func(h archive.BackupHeader) bool {
 			return c.q.AtMs != 0 && h.TimeMillis > c.q.AtMs && h.Name.Compare(u.Name.Stamp) < 0
 		})
 	})
 }
 
-// checkSkipped refuses to restore an older backup in the place of an unreadable one, unless the
-// request allows that. A key that is lacking is no loss, but a mistake in the settings.
+// checkSkipped rejects restoring an older backup instead of an unreadable one, unless the request
+// allows that. A missing encryption key is always rejected, because it is a configuration error and
+// not a loss.
 func (c *chooser) checkSkipped() error {
 	for _, u := range c.skipped(c.Main().Name.Stamp) {
 		if isKeyMissing(u.Err) {
@@ -135,7 +136,8 @@ func (c *chooser) checkSkipped() error {
 	return nil
 }
 
-// explain returns the reason why no backup fits: an unreadable one, or else err.
+// explain returns the reason why no backup matches: an unreadable backup if there is one, and
+// otherwise err.
 func (c *chooser) explain(err error) error {
 	if skipped := c.skipped(metadata.Stamp{}); len(skipped) > 0 {
 		return c.unreadableError(skipped[0])
@@ -184,7 +186,7 @@ func (c *chooser) readPlanInput(ctx context.Context, in *plan.Input) error {
 	return c.readNewest(ctx, in)
 }
 
-// readNewest reads what the store's newest backups say about leader epochs and generations.
+// readNewest reads the leader epochs and generations from the store's newest backups.
 func (c *chooser) readNewest(ctx context.Context, in *plan.Input) error {
 	w, err := c.all.Search(ctx, 0, func(w backupstore.Window) (bool, error) { return len(w.Headers) > 0, nil })
 	if err != nil || len(w.Headers) == 0 {
@@ -201,17 +203,17 @@ func (c *chooser) readNewest(ctx context.Context, in *plan.Input) error {
 	p, err := backupstore.Read(ctx, c.store, newest.Name)
 	if err == nil {
 		in.Newest = p.Image
-	} else if backupstore.IsLost(err) { // a damaged newest backup must not keep an older one from being restored
+	} else if backupstore.IsLost(err) { // a corrupt newest backup must not prevent restoring an older one
 		return nil
 	}
 	return err
 }
 
-// earlierTopicLookback is how many backups findEarlierTopic looks back.
+// earlierTopicLookback is how many backups findEarlierTopic searches at most.
 const earlierTopicLookback = 1024
 
-// findEarlierTopic returns the last backup in which an earlier topic had the requested name, or nil if
-// it finds none. Clients often create a topic again as soon as it is deleted, and then the newest
+// findEarlierTopic returns the last backup in which an earlier topic had the requested name, or nil
+// if it finds none. Clients often recreate a topic as soon as it is deleted, and then the newest
 // backups have the new topic and not the one that the user wants. To stay fast, it tries only the
 // backups that are 1, 2, 4, 8 and so on before the chosen one, and then bisects the last step. It
 // skips unreadable backups.
@@ -222,7 +224,7 @@ func (c *chooser) findEarlierTopic(ctx context.Context) (found *archive.BackupHe
 	names, _ := c.history.Before(ctx, chosen.Backup.Name, earlierTopicLookback) // empty after an error
 	try := func(back int) bool {
 		p, err := backupstore.Read(ctx, c.store, names[max(0, len(names)-back)])
-		for ; err == nil && p.Deletion && !c.q.Partial && back < len(names); back++ { // it displaces no backup
+		for ; err == nil && p.Deletion && !c.q.Partial && back < len(names); back++ { // prefer a regular backup
 			p, err = backupstore.Read(ctx, c.store, names[len(names)-back-1])
 		}
 		if err != nil {
@@ -248,10 +250,11 @@ func (c *chooser) findEarlierTopic(ctx context.Context) (found *archive.BackupHe
 	return found
 }
 
-// A restore takes an abandoned backup (see archive.Lineage) only by its name. This file tells the
-// user of those that it takes or passes over.
+// A restore uses an abandoned backup (see archive.Lineage) only if it is requested by name. The
+// following functions notify the user of abandoned backups that a restore uses or skips.
 
-// warnAboutAbandoned warns if the chosen backup is abandoned, or was chosen in place of such a one.
+// warnAboutAbandoned warns if the chosen backup is abandoned, or was chosen instead of an abandoned
+// one.
 func (c *chooser) warnAboutAbandoned(ctx context.Context, in *plan.Input) error {
 	warn := func(format string, h archive.BackupHeader) {
 		in.Warnings = append(in.Warnings, metadata.RestoreNote{Text: fmt.Sprintf(format, archive.FormatName(h.Name))})
@@ -276,7 +279,7 @@ func (c *chooser) warnAboutAbandoned(ctx context.Context, in *plan.Input) error 
 	return err
 }
 
-// withAbandonedHint corrects the reason why no backup fits, if the store has abandoned ones.
+// withAbandonedHint extends the error that no backup matches, if the store has abandoned backups.
 func (c *chooser) withAbandonedHint(err error) error {
 	const hint = "%v. Backups that were abandoned when the object store changed owners were not considered; " +
 		"`kctl backup list` marks them, and you can restore one with --point"

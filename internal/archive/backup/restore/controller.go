@@ -16,12 +16,13 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// This file has the controller's part of a restore. In each round the controller asks all brokers
-// how far their partitions are, lets plan.Next choose a step, and carries it out. It polls, and
-// keeps the reports out of the metadata log, so a new controller just asks again. A report counts
-// only if it comes from the partition's current leader in the current leader epoch, because a new
-// leader may lack records that the former one had. For the same reason the command that opens the
-// topics is proposed only if no leader epoch has changed since the reports.
+// This file implements the controller's part of a restore. In each round the controller asks all
+// brokers for the progress of their partitions, lets plan.Next choose a step, and executes it. It
+// polls, and keeps the reports out of the metadata log, so a new controller simply asks again.
+//
+// A report counts only if it comes from the partition's current leader in the current leader epoch,
+// because a new leader may be missing records that the previous one had. For the same reason, the
+// command that opens the topics is proposed only if no leader epoch has changed since the reports.
 
 const stepIngest = "copying records"
 
@@ -140,7 +141,7 @@ func (a *attempt) collectProgress(ctx context.Context, r *metadata.Restore, im *
 	return p
 }
 
-// add counts one partition's report. A nil report counts as neither copied nor synced.
+// add counts one partition's report. A nil report counts as neither ingested nor synced.
 func (p *progress) add(report *wire.PbRestoreProgress) {
 	if p.leftBytes < 0 || report == nil || report.GetLeftBytes() < 0 {
 		p.leftBytes = -1
@@ -171,7 +172,7 @@ func (a *attempt) fetchReports(ctx context.Context, im *metadata.Image) map[lead
 		if b.ID == a.o.Self {
 			responses[i] = a.report(q)
 		} else if !b.Fenced {
-			// A broker that does not answer gets a nil entry, and is asked again at the next poll.
+			// A broker that does not respond gets a nil entry, and is asked again at the next poll.
 			calls.Go(func() { responses[i], _ = wire.RestoreReport.Call(ctx, a.o.Peers, b.ID, q) })
 		}
 	}
@@ -236,10 +237,10 @@ func (a *attempt) requestReplicaSyncs(ctx context.Context, topics []metadata.Res
 
 var errLeaderChanged = errors.New("a partition has a new leader, which must verify its restored log first")
 
-// openTopics ends the copying and opens the topics to producers. The parameter then is the metadata
+// openTopics ends the ingest and opens the topics to producers. The parameter then is the metadata
 // image for which the leaders reported complete logs. If a leader epoch has changed since,
-// openTopics returns errLeaderChanged: the new leader may lack records, and nothing is copied once a
-// topic is open.
+// openTopics returns errLeaderChanged: the new leader may be missing records, and nothing is
+// ingested once a topic is open.
 func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics []metadata.RestoredTopic, notes []string,
 ) error {
 	return a.proposeChange(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {
@@ -261,7 +262,7 @@ func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics [
 	})
 }
 
-// writeFirstBackup ends a take-over by writing the new owner's first backup, which records the
+// writeFirstBackup ends a takeover by writing the new owner's first backup, which records the
 // archive pointers adopted from the old cluster. Until then, only the old cluster's backups protect
 // the adopted objects from garbage collection. It also records the generation's origin.
 func (a *attempt) writeFirstBackup(ctx context.Context, r *metadata.Restore) error {

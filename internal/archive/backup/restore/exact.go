@@ -11,15 +11,16 @@ import (
 	"github.com/karstlog/karst/internal/archive/backup/restore/plan"
 )
 
-// --exact takes the records up to a time from the backup after that time. By then, compaction may
-// have removed some of them in favour of later ones, and the topic would get a state that it never
-// had. No catalog says what compaction has done, but the batches do: a log that it has left alone
-// has a record at every offset. So the plan reads those batches of each compacted partition.
+// --exact restores the records up to a given time from the first backup after that time. By the
+// time of that backup, compaction may have removed some of them in favour of later ones, and the
+// topic would get a state that it never had. No catalog records what compaction has done, but the
+// batches show it: an uncompacted log has a record at every offset. So planning reads those batches
+// of each compacted partition.
 
 var errCompacted = errors.New("compaction has removed records")
 
-// checkExact refuses a restore with --exact that would give a compacted topic a wrong state. For
-// the offsets of groups it only warns: an older offset repeats records, and loses none.
+// checkExact rejects a restore with --exact that would give a compacted topic a wrong state. For
+// group offsets it only warns, because an older offset repeats records but loses none.
 func (c *chooser) checkExact(ctx context.Context, in *plan.Input) error {
 	for _, t := range c.CompactedTopics(c.q.Topic) {
 		err := backupstore.ForEachParallel(len(t.Partitions), func(i int) error { return c.checkUncompacted(ctx, c.RangesOf(t.ID, int32(i))) })
@@ -55,7 +56,7 @@ func (c *chooser) checkUncompacted(ctx context.Context, part plan.PartitionRange
 		return nil
 	}})
 	switch {
-	case errors.Is(err, errPastRestoreTime) || backupstore.IsLost(err): // the copy meets a lost object too, and names it
+	case errors.Is(err, errPastRestoreTime) || backupstore.IsLost(err): // the ingest encounters a lost object too, and reports it
 		return nil
 	case err == nil && next < span.End:
 		return errCompacted

@@ -23,10 +23,10 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// Groups' offsets are records in __consumer_offsets and __share_group_state. The restore of a whole
-// cluster copies those topics like any other. The restore of a single topic cannot, because they
-// also hold the live offsets of all other topics. So the controller replays the backup's copies of
-// them in memory, picks out the offsets in the restored topic, and commits those through the group
+// Group offsets are records in __consumer_offsets and __share_group_state. The restore of a whole
+// cluster ingests those topics like any other. The restore of a single topic cannot, because they
+// also hold the live offsets of all other topics. So the controller replays their backed-up records
+// in memory, extracts the offsets of the restored topic, and commits those through the group
 // coordinators. It does so before it opens the topic to clients. Offsets that were committed in a
 // transaction count only if that transaction was committed.
 
@@ -69,8 +69,9 @@ func (a *attempt) commitOffsetsAndOpen(ctx context.Context, r *metadata.Restore,
 	return a.openTopics(ctx, im, r.Topics, notes)
 }
 
-// missingGroupSettings names the settings that groups have in the backup and lack here. They are
-// not restored, because they also apply to the other topics that a group reads.
+// missingGroupSettings returns notes on the settings that groups have in the backup but not in this
+// cluster. They are not restored, because they also apply to the other topics that a group
+// consumes.
 func missingGroupSettings(groups []metasync.RestoredGroup, backup, here *metadata.Image) (notes []string) {
 	for _, g := range groups {
 		r := metadata.Resource{Type: metadata.ResourceGroup, Name: g.ID}
@@ -143,7 +144,7 @@ func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.R
 
 // replay calls the function each with the batches of a partition in the backup, and then with a
 // commit marker for each open transaction that was decided to commit. The other open transactions
-// get no marker. It returns the gaps that it has passed.
+// get no marker. It returns the gaps that it has skipped.
 func (s *backupReader) replay(ctx context.Context, part plan.PartitionRanges, each func(batch.Batch) error,
 ) ([]plan.ClosedGap, error) {
 	r := newReplayer(each)
@@ -205,8 +206,8 @@ func (o *groupOffsets) readCommitted(t *metadata.Topic, scan func(func(batch.Bat
 // maxStateBytes limits the decompressed size of one batch of share group states.
 const maxStateBytes = 128 << 20
 
-// readShareGroups reads the start offsets of share groups. It only counts acknowledgements above a
-// start offset, so those records are delivered again.
+// readShareGroups reads the start offsets of share groups. Acknowledgements above a start offset
+// are counted but not restored, so those records are delivered again.
 func (o *groupOffsets) readShareGroups(t *metadata.Topic, scan func(func(batch.Batch) error) error) error {
 	states, reader := map[share.Key]*share.State{}, batch.NewReader(maxStateBytes)
 	defer reader.Close()
@@ -233,7 +234,8 @@ func (o *groupOffsets) readShareGroups(t *metadata.Topic, scan func(func(batch.B
 	return err
 }
 
-// finishedAboveStart counts the batches, because a state that Kafka has written may lack the sum.
+// finishedAboveStart counts the acknowledged and archived records above the start offset. It sums
+// the state's batches, because a state that Kafka has written may not include the total.
 func finishedAboveStart(s *share.State) (n int64) {
 	for _, b := range s.Batches {
 		if b.Status == share.Acknowledged || b.Status == share.Archived {

@@ -24,24 +24,25 @@ import (
 )
 
 const (
-	// maxIngesters is how many partitions a broker copies at a time. Each copy has a buffer of 4 MiB.
+	// maxIngesters is how many partitions a broker ingests concurrently. Each has a buffer of 4
+	// MiB.
 	maxIngesters = 8
-	// A copier waits up to followerWait for its followers to catch up, and checks every followerPoll.
-	// After that, another partition gets its turn.
+	// An ingester waits up to followerWait for its followers to catch up, and checks every
+	// followerPoll. After that, another partition gets its turn.
 	followerWait, followerPoll = time.Second, 2 * time.Millisecond
-	// A copier of a tiered partition waits up to uploadWait for an upload, and wakes the uploader
-	// every uploadWake. After that it reports the delay.
+	// The ingester of a tiered partition waits up to uploadWait for an upload, and wakes the
+	// uploader every uploadWake. After that it reports the delay.
 	uploadWait, uploadWake = 30 * time.Second, 250 * time.Millisecond
 )
 
-// ingestOutcomes remembers how the copy of each partition that this broker leads has fared. It is
-// only a cache: after a restart, the copiers find their progress in the logs.
+// ingestOutcomes has the last ingest outcome of each partition that this broker leads. It is only a
+// cache: after a restart, the ingesters derive their progress from the logs.
 type ingestOutcomes struct {
 	sync.Mutex
 	outcomes map[*replica.Partition]outcome
 }
 
-// outcome is the result of the last try to copy a partition, in one leader epoch.
+// outcome is the result of the last try to ingest a partition, in one leader epoch.
 type outcome struct {
 	epoch    metadata.LeaderEpoch
 	busy     bool
@@ -69,7 +70,7 @@ func (l *ingestOutcomes) set(j job, o outcome) {
 	l.outcomes[j.local] = o
 }
 
-// job is a partition that this broker must copy, as its leader in one leader epoch.
+// job is a partition that this broker must ingest, as its leader in one leader epoch.
 type job struct {
 	topic  int // the index of the partition's topic in the restore's Topics
 	local  *replica.Partition
@@ -77,7 +78,8 @@ type job struct {
 	ingest *metadata.Ingest
 }
 
-// jobs yields the restore's partitions that this broker leads and that still accept copied batches.
+// jobs yields the restore's partitions that this broker leads and that still accept ingested
+// batches.
 func (a *attempt) jobs() iter.Seq[job] {
 	return func(yield func(job) bool) {
 		im := a.o.Replicas.Image()
@@ -93,8 +95,8 @@ func (a *attempt) jobs() iter.Seq[job] {
 	}
 }
 
-// ingestLedPartitions reads the backup, and then copies the partitions that this broker leads until
-// ctx ends.
+// ingestLedPartitions reads the backup, and then ingests the partitions that this broker leads
+// until ctx ends.
 func (a *attempt) ingestLedPartitions(ctx context.Context) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -108,7 +110,7 @@ func (a *attempt) ingestLedPartitions(ctx context.Context) {
 			if o.busy || o.ingested || time.Now().Before(o.retry) {
 				continue
 			}
-			slots <- struct{}{} // needs no select on ctx: running copiers free their slots when ctx ends
+			slots <- struct{}{} // no select needed: running ingesters free their slots when ctx ends
 			a.ingests.set(j, outcome{busy: true, problem: o.problem})
 			all.Go(func() {
 				a.ingests.set(j, a.tryIngest(ctx, j))
@@ -132,8 +134,8 @@ func (a *attempt) readSource(ctx context.Context) error {
 	return err
 }
 
-// errNotReady means that a copy must be tried again later, and is not a failure. The followers are
-// catching up, or the leader is still loading the state of an archive that a take-over has adopted.
+// errNotReady means that the ingest must be retried later, and is not a failure. The followers are
+// catching up, or the leader is still loading the state of an archive that a takeover has adopted.
 var errNotReady = errors.New("the partition does not accept restored batches yet")
 
 func (a *attempt) tryIngest(ctx context.Context, j job) outcome {
@@ -162,9 +164,9 @@ func (a *attempt) tryIngest(ctx context.Context, j job) outcome {
 //
 // It appends the backup's batches with their original offsets and leader epochs, raises the log
 // start offset, and writes markers for the transactions that are still open. Followers replicate
-// all that as usual. The copier stores no progress of its own, because a checkpoint could be ahead
-// of the log after a crash or an election. Each step looks at the log to see what is left to do, so
-// any leader can repeat all steps at any time.
+// all that as usual. The ingester does not persist its progress, because a checkpoint could be
+// ahead of the log after a crash or an election. Each step inspects the log to see what is left to
+// do, so any leader can repeat all steps at any time.
 type ingester struct {
 	*attempt
 	job
@@ -180,7 +182,7 @@ func (c *ingester) restorePartition(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if s.LastEpoch <= c.part.LastEpoch() { // a later leader epoch in the log means that all batches are copied
+	if s.LastEpoch <= c.part.LastEpoch() { // a later leader epoch in the log means that all batches are ingested
 		for _, span := range []plan.Span{c.part.Base, c.part.Next} {
 			if err := c.ingestSpan(ctx, span); err != nil {
 				return err
@@ -193,7 +195,7 @@ func (c *ingester) restorePartition(ctx context.Context) error {
 	return c.endOpenTxns(ctx, c.o.Replicas.Image(), c.o.Wall().UnixMilli())
 }
 
-// awaitWritable waits briefly until the log accepts copied batches, and returns the log's state.
+// awaitWritable waits briefly until the log accepts ingested batches, and returns the log's state.
 func (c *ingester) awaitWritable(ctx context.Context) (replica.IngestState, error) {
 	for until := time.Now().Add(followerWait); ; {
 		s, err := c.State()
@@ -252,7 +254,7 @@ func (c *ingester) ingestSpan(ctx context.Context, span plan.Span) error {
 	})
 }
 
-// skipGap records a loss in the metadata, and then takes the log past it.
+// skipGap records a loss in the metadata, and then advances the log past it.
 func (c *ingester) skipGap(ctx context.Context, l *layout, g plan.Gap) error {
 	producers, err := c.local.Producers()
 	if err != nil {
@@ -276,9 +278,10 @@ func (c *ingester) skipGap(ctx context.Context, l *layout, g plan.Gap) error {
 var errSlowUpload = errors.New("waiting for the partition's records to be uploaded again; `kctl store status` shows " +
 	"the uploads")
 
-// awaitTiering waits until most of a tiered partition's records have left the disk. The store is
-// read faster than it is written, so a topic that is larger than the disk would otherwise fill it.
-// The copier keeps its turn meanwhile, which bounds the disk space of all partitions together.
+// awaitTiering waits until most of a tiered partition's records have been uploaded and removed from
+// the disk. The store is read faster than it is written, so a topic that is larger than the disk
+// would otherwise fill it. The ingester keeps its slot meanwhile, which bounds the disk space of
+// all partitions together.
 func (c *ingester) awaitTiering(ctx context.Context) error {
 	window := plan.TieringWindow(&c.local.Settings().Topic, c.o.DataObjectBytes)
 	var woken time.Time
@@ -318,8 +321,8 @@ func (c *ingester) advanceStart(ctx context.Context) error {
 
 // endOpenTxns appends commit or abort markers for the transactions that are open at the end of the
 // restored log. The markers get the leader epoch just below the current one, in which no other
-// leader has written. That epoch is above those of all copied batches, which tells a later leader
-// that the copying is finished.
+// leader has written. That epoch is above those of all ingested batches, which shows a later leader
+// that the ingest is finished.
 func (c *ingester) endOpenTxns(ctx context.Context, im *metadata.Image, nowMillis int64) error {
 	producers, err := c.local.Producers()
 	if err != nil {

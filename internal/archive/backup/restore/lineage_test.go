@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// ownerHistory scripts the owners of a store with one partition.
+// ownerHistory simulates the successive owners of a store with one partition.
 type ownerHistory struct {
 	*oldPartition
 	generation uint32
@@ -53,7 +53,8 @@ func (d *ownerHistory) writeAndBackUp() {
 	d.states = append(d.states, ownerState{*d.oldPartition, d.cluster.im, d.cluster.epoch, backup})
 }
 
-// rollBack takes the store over at a backup. With exact it goes on to the middle of the next piece.
+// rollBack takes over the store at a backup. With exact, it also restores the first half of the
+// next data object.
 func (d *ownerHistory) rollBack(state int, exact bool) {
 	c, s := d.cluster, d.states[state]
 	d.generation++
@@ -72,7 +73,7 @@ func (d *ownerHistory) rollBack(state int, exact bool) {
 	c.testCluster.must(backupstore.WriteOrigin(c.testCluster.t.Context(), c.testCluster.store, origin))
 }
 
-// claim has the cluster of a backup take the store back, unless it is the owner.
+// claim makes the cluster of a backup reclaim the store, unless it is the owner.
 func (d *ownerHistory) claim(state int) {
 	c, r, s := d.cluster, d.cluster.testCluster, d.states[state]
 	for _, later := range d.states {
@@ -94,8 +95,9 @@ func (d *ownerHistory) claim(state int) {
 	c.writeInterim()
 }
 
-// wantRebuilt checks the layout of a backup while some objects are lost. It must have each of the
-// backup's pieces that exists and was written since the given generation, and name the rest.
+// wantRebuilt checks the layout of a backup while some objects are lost. The layout must have each
+// of the backup's data objects that exists and was written since the given generation, and report
+// the rest as lost.
 func (r *testCluster) wantRebuilt(s ownerState, since uint32, lost ...string) {
 	for _, key := range lost {
 		defer r.store.SetRaw(key, r.store.Raw(key))

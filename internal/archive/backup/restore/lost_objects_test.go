@@ -124,7 +124,7 @@ func lostIn(status *kctlmsg.RestoreStatus, topic string) (ranges []archive.Range
 }
 
 // wantRecords checks that a topic has exactly the records of p outside the lost ranges, and that
-// the restore names exactly those ranges.
+// the restore reports exactly those ranges.
 func (r *testCluster) wantRecords(topic string, p *oldPartition, lost ...archive.Range) {
 	r.t.Helper()
 	if got := lostIn(r.controller().Status(), topic); !slices.Equal(got, lost) {
@@ -135,8 +135,8 @@ func (r *testCluster) wantRecords(topic string, p *oldPartition, lost ...archive
 	}
 }
 
-// writeTransactions writes two rounds of transactions, whose markers lie in later pieces than their
-// records. Each value says how its transaction ends.
+// writeTransactions writes two rounds of transactions, whose markers lie in later data objects than
+// their records. Each record's value is the outcome of its transaction.
 func (p *oldPartition) writeTransactions(round int) {
 	if round == 0 {
 		p.append(1, nil, []byte("aborted"))
@@ -190,7 +190,7 @@ func TestPartialRestoreRecoversAllRecordsOfIntactObjects(t *testing.T) {
 	for _, key := range keys {
 		for name, corruption := range corruptions {
 			if name == "frozen" && key == archive.OwnerKey {
-				continue // the rig would freeze the new owner object too
+				continue // the fault would also apply to the new owner object
 			}
 			for _, takeOver := range []bool{true, false} {
 				t.Run(fmt.Sprintf("%s %s take-over=%t", key, name, takeOver), func(t *testing.T) {
@@ -209,7 +209,7 @@ func (r *testCluster) restoreAndCheck(topics map[string]*oldPartition, key strin
 	plan := r.start(kctlmsg.RestoreRequest{TakeOver: takeOver, Partial: true})
 	status := r.settle(kctlmsg.RestoreDone)
 	parsed, _ := archive.ParseKey(key)
-	// Only a take-over adopts what was uploaded after the backup that is left.
+	// Only a takeover adopts what was uploaded after the remaining backup.
 	earlier := !takeOver && parsed.Kind == archive.KindBackup && archive.FormatName(parsed.Name) > plan.Backup.Name
 	if earlier && r.store.Raw(key) == nil {
 		return // nothing shows that there was a newer backup

@@ -19,14 +19,15 @@ import (
 // oldEpoch is the leader epoch of all batches in a backup.
 const oldEpoch = 3
 
-// oldCluster scripts the cluster that was backed up. A test appends batches to its partitions, and
-// backUp writes them to the rig's store in the real formats. Its clock is a day behind the rig's.
+// oldCluster simulates the cluster that was backed up. A test appends batches to its partitions,
+// and backUp writes them to the test cluster's store in the real formats. Its clock is a day behind
+// the test cluster's.
 type oldCluster struct {
 	testCluster *testCluster
 	im          *metadata.Image
 	nowMillis   int64
 	epoch       int32  // of new batches
-	objects     uint64 // how many it has named
+	objects     uint64 // how many object names it has generated
 	partitions  []*oldPartition
 }
 
@@ -37,8 +38,8 @@ type oldPartition struct {
 	start, end int64
 	batches    []batch.Batch
 
-	// The keys of the newest catalog and of all pieces, and the pieces of that catalog. Each piece
-	// has up to two batches.
+	// The keys of the newest catalog and of all data objects, and the data objects of that catalog.
+	// Each data object has up to two batches.
 	catalog     string
 	dataObjects []string
 	uploaded    []archive.DataObject
@@ -106,7 +107,7 @@ func (c *oldCluster) newName() metadata.ObjectName {
 	return archive.NewName(c.im, c.objects)
 }
 
-// backUp uploads all partitions, writes a point, and returns the point's name.
+// backUp uploads all partitions, writes a backup, and returns the backup's name.
 func (c *oldCluster) backUp() metadata.ObjectName {
 	var ranges []archive.BackupRange
 	for _, p := range c.partitions {
@@ -115,7 +116,7 @@ func (c *oldCluster) backUp() metadata.ObjectName {
 	return c.putBackup(archive.Backup{Ranges: ranges})
 }
 
-// writeInterim writes a point as garbage collection does if there are no backups.
+// writeInterim writes an interim backup, as garbage collection does if there are no backups.
 func (c *oldCluster) writeInterim() metadata.ObjectName {
 	return c.putBackup(archive.Backup{Partial: true, Interim: true})
 }

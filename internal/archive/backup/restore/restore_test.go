@@ -141,7 +141,7 @@ func TestDeniedReadFailsTheRestoreUntilItIsResumed(t *testing.T) {
 }
 
 func TestCorruptObjectNeverYieldsWrongRecords(t *testing.T) {
-	// Each damage gets the object, and the intact piece that follows the damaged one.
+	// Each corruption gets the object to modify, and the intact data object that follows it.
 	corruptions := map[string]func(object, other []byte) []byte{
 		"missing":    func(_, _ []byte) []byte { return nil },
 		"truncated":  func(object, _ []byte) []byte { return object[:len(object)-1] },
@@ -217,8 +217,8 @@ func TestIngestSurvivesElections(t *testing.T) {
 	}
 }
 
-// The controller commits the offsets of groups after the last report and before it opens the topic.
-// A leader that is elected in between has reported nothing, and may lack records.
+// The controller commits the group offsets after the last report and before it opens the topic. A
+// leader that is elected in between has reported nothing, and may be missing records.
 func TestTopicIsNotOpenedOnTheReportOfAFormerLeader(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p, elect := r.backUpTopic(), sync.OnceFunc(func() { r.electLeader("t", true) })
@@ -284,7 +284,7 @@ func TestOneRestoreRunsAtATimeAndCanBeCancelled(t *testing.T) {
 		_, err := r.controller().Start(t.Context(), kctlmsg.RestoreRequest{Topic: "t", As: "u"})
 		wantRejection(t, err, "is in progress")
 
-		for range 2 { // a client repeats the request if the answer is lost
+		for range 2 { // a client repeats the request if the response is lost
 			_, err := r.controller().Cancel(t.Context(), kctlmsg.CancelRestoreRequest{ID: first.ID})
 			r.must(err)
 		}

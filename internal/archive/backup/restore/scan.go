@@ -18,16 +18,17 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// With --partial, a restore goes past objects that are missing, damaged or frozen. A lost catalog
-// is rebuilt from the pieces. A lost piece becomes a gap in the offsets, as compaction leaves them,
-// so all other records keep their offsets. A gap is recorded in the metadata before the log passes
-// it. Afterwards nothing tells it from one of compaction, so a crash must not come in between.
+// With --partial, a restore skips objects that are missing, corrupt or in cold storage. A lost
+// catalog is rebuilt from the data objects. A lost data object becomes a gap in the offsets, like
+// those that compaction leaves, so all other records keep their offsets. A gap is recorded in the
+// metadata before the log advances past it. Afterwards it cannot be distinguished from a compaction
+// gap, so in the other order a crash could hide the loss.
 
-// layout is a partition's catalog, as far as it can be read.
+// layout is the readable part of a partition's catalog, and the gaps in it.
 type layout struct {
 	*archive.Catalog
 	id      metadata.PartitionID
-	gaps    []plan.Gap // in order; Catalog has no pieces for them
+	gaps    []plan.Gap // in order; Catalog has no data objects for them
 	rebuilt bool
 }
 
@@ -81,8 +82,8 @@ func (s *backupReader) readLayout(ctx context.Context, q storereader.LostCatalog
 	return l, err
 }
 
-// lostAsCorruptStore is a store in which an object that is frozen, or whose key is gone, counts as
-// damaged.
+// lostAsCorruptStore is a store that reports an object as corrupt if the object is in cold storage
+// or its encryption key is missing.
 type lostAsCorruptStore struct{ objstore.Store }
 
 func (s lostAsCorruptStore) Get(ctx context.Context, name string) ([]byte, error) {
@@ -162,7 +163,8 @@ func (s *backupReader) openDataObject(id metadata.PartitionID, obj archive.DataO
 	return storereader.Partition{Store: s.store, ID: id}.Open(&archive.Catalog{DataObjects: []archive.DataObject{obj}}, from)
 }
 
-// closeGap decides how the transactions end that are open where a gap begins; see plan.CloseGap.
+// closeGap decides the outcome of the transactions that are open where a gap begins; see
+// plan.CloseGap.
 func (s *backupReader) closeGap(ctx context.Context, l *layout, g plan.Gap, producers []producer.Info,
 ) (plan.ClosedGap, error) {
 	open := slices.DeleteFunc(producers, func(p producer.Info) bool { return p.TxnFirst < 0 })

@@ -1,37 +1,37 @@
-// Package restore brings topics back from a backup, or from the logs that the brokers retain of a
-// deleted topic. Package plan makes the decisions.
+// Package restore restores topics from a backup, or from the retained logs of a deleted topic. It
+// does the I/O, and package plan makes the decisions.
 //
-// A restore begins with one metadata command, which creates its topics in a state that refuses
-// producers (metadata.Ingest). Each leader then appends its partition's batches from the object
-// store, and ends the transactions that are open in them. The controller asks the leaders how far
-// they are, and opens the topics once all logs are complete and synced. Every step follows from the
-// metadata and the logs, so any broker may be killed at any time.
+// A restore begins with one metadata command, which creates its topics in a state that rejects
+// producers (metadata.Ingest). Each leader then ingests its partition's batches from the object
+// store, and ends the transactions that are open in them. The controller polls the leaders for
+// their progress, and opens the topics once all logs are complete and synced. Every step is derived
+// from the metadata and the logs, so any broker may be killed at any time.
 //
-//	start.go       the requests of users; start_pending.go runs them
-//	choose_backup.go      finds the backups; exact.go and takeover.go check them
-//	scan.go        reads their batches, and goes past lost objects
-//	ingest.go      copies the partitions that this broker leads
-//	takeover_verify.go     checks the objects that a take-over leaves in the store
-//	controller.go  the controller's steps
-//	group_offsets.go      the offsets of groups, for the restore of a single topic
-//	undelete.go    the differences for a deleted topic; undelete_logs.go chooses its logs
+//	start.go            handles users' requests; start_pending.go runs them
+//	choose_backup.go    finds the backups; exact.go and takeover.go check them
+//	scan.go             reads their batches, and skips lost objects
+//	ingest.go           ingests the partitions that this broker leads
+//	takeover_verify.go  verifies the objects that a takeover leaves in the store
+//	controller.go       executes the controller's steps
+//	group_offsets.go    restores group offsets for a single topic
+//	undelete.go         restores a deleted topic; undelete_logs.go chooses its logs
 //
-// Nothing expires or is compacted in the topics until they open. The controller's steps are:
+// Retention and compaction are suspended in the topics until they open. The steps are:
 //
-//  1. A take-over writes the owner object.
-//  2. Leaders copy up to the cut. They commit the transactions that the backup has decided to
-//     commit, and abort the others.
+//  1. A takeover, in which this cluster replaces the store's owner, writes the owner object.
+//  2. Leaders ingest up to the backup's end offsets. They commit the transactions that the backup
+//     shows as decided to commit, and abort the others.
 //  3. The replicas sync. Up to here the restore can be cancelled.
-//  4. The topics of users open, and then the internal ones, so coordinators load their groups last.
-//  5. A take-over makes a backup.
+//  4. User topics open, and then the internal ones, so coordinators load their groups last.
+//  5. A takeover writes a backup.
 //
-// A missing or damaged object, a wrong key or a denied request fails the restore until the command
-// is repeated. With --partial, a leader records the lost offsets in the image before its log passes
-// them. So other records keep their offsets, and no crash leaves a loss unnamed.
+// A missing or corrupt object, a wrong key or a denied request fails the restore until the command
+// is repeated. With --partial, a leader records the lost offsets in the metadata before its log
+// advances past them. So other records keep their offsets, and no crash leaves a loss unreported.
 //
-// A binary search over the objects' names finds the backup in a few dozen requests, however many
-// backups exist. Each take-over and claim records which state it continues, and backups are chosen
-// along that line: the newest backup may belong to a history that was abandoned.
+// A binary search over the object names finds the backup in a few dozen requests, however many
+// backups exist. Each takeover and claim records which state it continues, and backups are chosen
+// within that lineage, because the newest backup may belong to an abandoned history.
 package restore
 
 import (
@@ -77,7 +77,7 @@ type Groups interface {
 	CommitRestored(ctx context.Context, version uint64, groups []metasync.RestoredGroup) []*wire.PbGroupCopied
 }
 
-// Options names the parts that a Service uses.
+// Options contains the dependencies of a Service.
 type Options struct {
 	Self     metadata.BrokerID
 	Quorum   Quorum
@@ -97,7 +97,7 @@ type Options struct {
 	// the broker's settings, so a user's request cannot send the credentials to another server.
 	Open func(url string) (*objstore.Client, error)
 	// WriteBackup writes a partial backup that records the cluster's archive pointers. The
-	// controller calls it at the end of a take-over.
+	// controller calls it at the end of a takeover.
 	WriteBackup func(context.Context) error
 	// Halted returns why this broker does not upload, and WakeUploader makes it upload what is due.
 	// DataObjectBytes is karst.store.readDataObject.bytes. All three are needed only with a Store.
@@ -116,7 +116,7 @@ type Service struct {
 	running        atomic.Pointer[attempt]
 	starts         *tasks.Group
 	pending        pendingStarts
-	staleHeartbeat atomic.Pointer[backupstore.StaleHeartbeat] // the result of the last watch of the store's owner
+	staleHeartbeat atomic.Pointer[backupstore.StaleHeartbeat] // the result of the last wait for the owner's heartbeat
 }
 
 // New returns a Service, which does nothing until Run is called.
@@ -162,8 +162,8 @@ type attempt struct {
 	groups       *[]metasync.RestoredGroup
 }
 
-// minPollInterval is the shortest pause between two calls that repeat makes, and errorBackoff is the pause
-// after an error.
+// minPollInterval is the shortest delay between two calls that repeat makes, and errorBackoff is
+// the delay after an error.
 const (
 	minPollInterval = 20 * time.Millisecond
 	errorBackoff    = 500 * time.Millisecond
@@ -198,8 +198,8 @@ func (a *attempt) runningRestore(im *metadata.Image) *metadata.Restore {
 	return nil
 }
 
-// repeat calls the function round again and again until ctx ends. After a slow call it pauses
-// longer, so that polling many partitions takes only a small share of a CPU.
+// repeat calls the function round in a loop until ctx ends. After a slow call it waits longer, so
+// that polling many partitions takes only a small share of a CPU.
 func repeat(ctx context.Context, round func() error) {
 	for {
 		began := time.Now()
@@ -227,7 +227,7 @@ func (a *attempt) proposeChange(ctx context.Context, change func(*metadata.Image
 	})
 }
 
-// withRecoveryHint adds to the error of a lost object how the restore can go on.
+// withRecoveryHint extends the error of a lost object with advice on how to continue the restore.
 func (a *attempt) withRecoveryHint(err error) error {
 	if a.initial.SkipUnreadable || a.initial.IsUndelete() || !backupstore.IsLost(err) {
 		return err
@@ -240,8 +240,8 @@ func (a *attempt) withRecoveryHint(err error) error {
 		"repeat the takeover with --partial. If the restore plan omits no data, %s", err, resume)
 }
 
-// failIfPermanent marks the restore as failed if no retry can mend err. topic is the topic that the
-// error is about, or "".
+// failIfPermanent marks the restore as failed if retrying cannot resolve err. topic is the topic
+// that the error is about, or "".
 func (a *attempt) failIfPermanent(ctx context.Context, topic string, err error) {
 	if !backupstore.IsLost(err) && !errors.Is(err, objstore.ErrDenied) && !errors.Is(err, objstore.ErrRejected) &&
 		!errors.As(err, new(*archive.RejectedError)) && !errors.As(err, new(*commitlog.ContinuityError)) {
@@ -251,7 +251,7 @@ func (a *attempt) failIfPermanent(ctx context.Context, topic string, err error) 
 	_ = a.proposeChange(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {
 		// If this proposal fails, the next try meets the same error and proposes again.
 		c.Restore.Failure = metadata.RestoreNote{Topic: topic, Text: fmt.Sprintf("broker %d: %v", a.o.Self, err)}
-		if c.Restore.IsUndelete() && c.Restore.Phase == metadata.RestoreIngesting { // a new one can choose other logs
+		if c.Restore.IsUndelete() && c.Restore.Phase == metadata.RestoreIngesting { // a new undelete can choose other logs
 			a.cancel(im, c)
 		}
 		return nil

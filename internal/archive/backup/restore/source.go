@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// logReader reads the logs that a restore copies. *backupReader and retainedReader implement it.
+// logReader reads the logs that a restore ingests. *backupReader and retainedReader implement it.
 type logReader interface {
 	RangesOf(topic uuid.UUID, partition int32) plan.PartitionRanges
 	CommitMarkers(part plan.PartitionRanges, producers []producer.Info, nowMillis int64) []batch.Batch
@@ -35,7 +35,7 @@ type backupReader struct {
 	plan.Source
 	store   objstore.Store
 	close   func()
-	partial bool // the restore goes past lost objects
+	partial bool // the restore skips lost objects
 }
 
 // openStore opens the object store at the URL from, or the cluster's own store if that URL is

@@ -80,7 +80,7 @@ func (s *Service) begin(ctx context.Context, q kctlmsg.RestoreRequest, report fu
 		owner, _, err := src.readOwner(ctx, q.Partial)
 		in.OwnerGeneration = owner.Generation
 		if err == nil {
-			_, err = s.decide(ctx, in, true) // other refusals need not wait for the owner
+			_, err = s.decide(ctx, in, true) // report other errors before waiting for the owner's heartbeat
 		}
 		if err == nil {
 			report("checking for up to 30 s whether the object store's owner is still running; --owner-is-gone skips " +
@@ -138,9 +138,9 @@ func busyError(r *metadata.Restore) error {
 	return archive.Rejectedf("the restore of %s %s, or cancel it", what, state)
 }
 
-// joinRestore handles a request that arrives when the restore r exists. If the request asks for the
-// same restore, join returns its plan, and resumes it if it has failed. Any other request is
-// refused.
+// joinRestore handles a request that arrives while the restore r exists. If the request asks for
+// the same restore, joinRestore returns its plan, and resumes it if it has failed. Any other
+// request is rejected.
 func (s *Service) joinRestore(ctx context.Context, r *metadata.Restore, q kctlmsg.RestoreRequest,
 ) (kctlmsg.RestorePlan, error) {
 	if r.IsUndelete() || q.Deleted != "" {
@@ -181,9 +181,9 @@ func (s *backupReader) matches(ctx context.Context, r *metadata.Restore, q kctlm
 	return asked.choose(ctx) == nil && asked.Names(q.From) == r.RestoreSource
 }
 
-// Cancel ends a restore that has opened no topic yet, and deletes its topics. Cancelling a
-// take-over also gives up the ownership of the object store. Otherwise the backups of this empty
-// cluster would replace the old cluster's, which are still needed.
+// Cancel ends a restore that has opened no topic yet, and deletes its topics. Cancelling a takeover
+// also releases the ownership of the object store. Otherwise the backups of this empty cluster
+// would replace the old cluster's, which are still needed.
 func (s *Service) Cancel(ctx context.Context, q kctlmsg.CancelRestoreRequest) (a kctlmsg.CancelledRestore, err error) {
 	err = s.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
 		r := metadata.RestoreOf(v.Image)

@@ -10,11 +10,11 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// The start of a restore may take longer than a request may: a take-over watches the store's owner,
-// and a slow store needs seconds for each listing. If each retry began anew, it would never start.
-// So the work runs beside the request, and a repeated request waits for the same work. Work that no
-// client waits for is cancelled, so that an interrupted command does not start a restore much
-// later.
+// Starting a restore may take longer than a request may: a takeover waits for the owner's
+// heartbeat, and a slow store needs seconds for each listing. If each retry began from scratch, the
+// restore would never start. So the work runs in the background, and a repeated request waits for
+// the same work. Work that no client waits for is cancelled, so that an interrupted command does
+// not start a restore much later.
 
 const (
 	responseWait = kctlmsg.Timeout / 4
@@ -36,8 +36,8 @@ type pendingStarts struct {
 }
 
 // Start begins a restore and returns its plan. If the same restore is already running or has
-// failed, Start joins or resumes it. After an *archive.TimeoutError the work goes on, and the caller
-// repeats the request.
+// failed, Start joins or resumes it. After an *archive.TimeoutError the work continues, and the
+// caller repeats the request.
 func (s *Service) Start(ctx context.Context, q kctlmsg.RestoreRequest) (kctlmsg.RestorePlan, error) {
 	p := s.pendingStart(q)
 	ctx, cancel := context.WithTimeout(ctx, responseWait)

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// readOwner reads the store's owner. With partial, a damaged owner object counts as none.
+// readOwner reads the store's owner. With partial, a corrupt owner object is treated as missing.
 func (s *backupReader) readOwner(ctx context.Context, partial bool) (_ archive.Owner, corrupt bool, _ error) {
 	owner, err := storereader.ReadOwner(ctx, s.store)
 	switch {
@@ -31,8 +31,8 @@ func (s *backupReader) readOwner(ctx context.Context, partial bool) (_ archive.O
 		"%v; add --partial or delete that object, and the takeover will write a new one", err)
 }
 
-// checkOwnerIsGone refuses a take-over while the store's owner gives signs of life. If the owner
-// has never given any, it adds a warning to in.
+// checkOwnerIsGone rejects a takeover while the store's owner writes heartbeats. If the owner has
+// never written any, it adds a warning to in.
 func (s *Service) checkOwnerIsGone(ctx context.Context, owner archive.Owner, in *plan.Input) error {
 	im := s.o.Quorum.Image()
 	isOwner := owner == archive.OwnerOf(im) && metadata.ArchivesOf(im).Ownership().State != metadata.OwnershipNone
@@ -53,8 +53,8 @@ func (s *Service) checkOwnerIsGone(ctx context.Context, owner archive.Owner, in 
 			owner.Cluster, err)
 	}
 	in.NowMillis = s.o.Wall().UnixMilli()
-	s.staleHeartbeat.Store(stale) // the request that follows a dry run need not watch again
-	// After a downgrade, the store still has the last sign of the later release.
+	s.staleHeartbeat.Store(stale) // the request that follows a dry run need not wait again
+	// After a downgrade, the store still has the last heartbeat of the newer release.
 	if stale.Owner != owner || in.NewestMillis > stale.TimeMillis+backupstore.HeartbeatTimeout.Milliseconds() {
 		age := time.Duration(max(0, in.NowMillis-in.NewestMillis)) * time.Millisecond
 		in.Warnings = append(in.Warnings, metadata.RestoreNote{Text: fmt.Sprintf(

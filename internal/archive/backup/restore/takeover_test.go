@@ -67,7 +67,7 @@ func TestStaleHeartbeatInLockedBucketIsInconclusive(t *testing.T) {
 	})
 }
 
-// kctl prints the notes of a dry run, and may wait for an answer before it starts the restore.
+// kctl prints the notes of a dry run, and may wait for a confirmation before it starts the restore.
 func TestDryRunNotesStillHoldWhenRestoreStarts(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
@@ -193,8 +193,8 @@ func TestLaterTransactionsAreAdoptedOnlyWithPartial(t *testing.T) {
 	}
 }
 
-// takeOverAt scripts a take-over by another cluster, which adopts the archive that p had at the end
-// offset of pointer. It abandons the later records, and writes its first point.
+// takeOverAt simulates a takeover by another cluster, which adopts the archive that p had at the
+// end offset of pointer. It abandons the later records, and writes its first backup.
 func (p *oldPartition) takeOverAt(pointer metadata.ArchivePointer) {
 	p.adoptInNewCluster(2, pointer)
 	p.end, p.batches = pointer.End, p.batches[:pointer.End]
@@ -227,7 +227,7 @@ func TestSecondTakeoverNeverServesAbandonedRecords(t *testing.T) {
 				withTestCluster(t, func(t *testing.T, r *testCluster) {
 					old := r.oldCluster()
 					p := old.topic("t", 1, tiered, backedUp)[0]
-					write := func(value string) { // both histories get pieces of the same size
+					write := func(value string) { // both histories get data objects of the same size
 						for range 4 {
 							p.append(0, nil, []byte(value))
 						}
@@ -287,7 +287,7 @@ func TestTakeoverDoesNotFallBackToEarlierOwnerAutomatically(t *testing.T) {
 	})
 }
 
-// The metadata has no record of the take-overs, as after the restore of a topic.
+// The metadata has no record of the takeovers, as after the restore of a topic.
 func TestUploadsOfCancelledTakeoversDoNotBlockTheNextOne(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
@@ -302,7 +302,7 @@ func TestUploadsOfCancelledTakeoversDoNotBlockTheNextOne(t *testing.T) {
 		r.must(r.propose(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipPending, Generation: 3}}))
 		r.must(r.propose(metadata.ReleaseStoreOwnership{}))
 
-		r.must(backupstore.WriteOrigin(t.Context(), r.store, archive.ContinuationOf(2, 1))) // so that one had ended
+		r.must(backupstore.WriteOrigin(t.Context(), r.store, archive.ContinuationOf(2, 1))) // so that takeover had finished
 		_, err := r.tryStart(takeOver)
 		wantRejection(t, err, "--point "+backup)
 		r.store.SetRaw(archive.OriginKey(2), nil)
@@ -321,7 +321,7 @@ func TestTakeoverAdoptsNoUploadsAbandonedByRollback(t *testing.T) {
 		origin.LastMillis = old.nowMillis
 		p.write(2)
 		old.backUp()
-		r.must(backupstore.WriteOrigin(t.Context(), r.store, origin)) // and that generation's only point is lost
+		r.must(backupstore.WriteOrigin(t.Context(), r.store, origin)) // and that generation's only backup is lost
 		r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: uuid.UUID{0xc}, Generation: 2}.Encode())
 		_, err := r.tryStart(takeOver)
 		wantRejection(t, err, "--point "+archive.FormatName(origin.Last))

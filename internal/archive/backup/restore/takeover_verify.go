@@ -20,22 +20,24 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// A take-over adopts the old cluster's catalogs. It copies nothing of a tiered partition, so a lost
-// object would show only when a consumer hangs on it. The leader therefore reads the objects first.
-// With --partial it then writes a catalog without the lost ones, and adopts that instead.
+// A takeover adopts the old cluster's catalogs. It ingests nothing of a tiered partition, so a lost
+// object would be noticed only when a consumer gets stuck on it. The leader therefore reads the
+// objects first. With --partial it then writes a catalog without the lost objects, and adopts that
+// one instead.
 //
-// It reads the index of every piece, which finds those that are missing, cut off, frozen or
-// encrypted with a key that is gone. A changed byte shows only if the batches are read too. For
-// years of records that would take days, in which the topics stay closed. So a take-over reads the
-// newest batches up to a limit, and says what it has not read.
+// The leader reads the index of every data object, which finds those that are missing, truncated,
+// in cold storage or encrypted with a missing key. A changed byte is detected only if the batches
+// are read too. For years of records that would take days, during which the topics stay closed. So
+// a takeover reads the newest batches up to a limit, and reports what it has not read.
 const (
 	// checkBytes is divided among the partitions, but each gets at least minCheckBytes.
 	checkBytes, minCheckBytes = 64 << 30, 64 << 20
 	checkers                  = 8 // for each partition; each has a buffer of one block
 )
 
-// checkAdopted checks the archive that the partition has adopted. failed says that the replica has
-// already met a lost object in it. It returns errNotReady after it has replaced the archive.
+// checkAdopted checks the archive that the partition has adopted. failed indicates that the replica
+// has already encountered a lost object in it. It returns errNotReady after it has replaced the
+// archive.
 func (c *ingester) checkAdopted(ctx context.Context, failed bool) error {
 	im := c.o.Replicas.Image()
 	id := metadata.PartitionID{Topic: c.local.TopicID(), Partition: c.local.Index()}
@@ -73,8 +75,8 @@ func (c *ingester) checkAdopted(ctx context.Context, failed bool) error {
 	return nil
 }
 
-// checkDataObjects turns the pieces of l that cannot be read into gaps. It reads the batches of the
-// newest pieces, up to limit bytes, and of the others only the index.
+// checkDataObjects turns the unreadable data objects of l into gaps. It reads the batches of the
+// newest objects, up to limit bytes, and only the index of the others.
 func (c *ingester) checkDataObjects(ctx context.Context, l *layout, limit int64) error {
 	at, firstWhole := storereader.Partition{Store: c.source.Load().store, ID: l.id}, len(l.DataObjects)
 	for ; firstWhole > 0 && limit > 0; firstWhole-- {
@@ -113,7 +115,7 @@ func (c *ingester) checkDataObjects(ctx context.Context, l *layout, limit int64)
 	})
 }
 
-// addGaps replaces pieces by gaps. It ignores a gap that l has already.
+// addGaps replaces data objects with gaps. It ignores a gap that l has already.
 func (l *layout) addGaps(gaps []plan.Gap) {
 	ends := map[int64]bool{}
 	for _, g := range gaps {
@@ -125,8 +127,8 @@ func (l *layout) addGaps(gaps []plan.Gap) {
 	l.gaps = slices.CompactFunc(l.gaps, func(a, b plan.Gap) bool { return a.End == b.End })
 }
 
-// adoptReadable stores l as a new catalog, and replaces the pointer old by one to it. The same command
-// records the gaps.
+// adoptReadable stores l as a new catalog, and replaces the pointer old with a pointer to that
+// catalog. The same command records the gaps.
 func (c *ingester) adoptReadable(ctx context.Context, l *layout, old metadata.ArchivePointer) error {
 	closed, err := c.closeGaps(ctx, l)
 	if err != nil {
@@ -173,8 +175,8 @@ func (c *ingester) adoptReadable(ctx context.Context, l *layout, old metadata.Ar
 }
 
 // closeGaps finds the transactions that are open where the gaps begin, and decides how they end.
-// Readers of a tiered partition need only the aborts, so it is read only from where those may
-// begin.
+// Readers of a tiered partition need only the aborted transactions, so such a partition is read
+// only from where those may begin.
 func (c *ingester) closeGaps(ctx context.Context, l *layout) ([]plan.ClosedGap, error) {
 	span, tiered := plan.Span{Start: l.End, UntilMillis: plan.NoLimit}, c.local.Settings().Topic.Archive.Tiered
 	for _, g := range l.gaps {
@@ -188,14 +190,14 @@ func (c *ingester) closeGaps(ctx context.Context, l *layout) ([]plan.ClosedGap, 
 	err := src.scan(ctx, l, span, r.visitor(ctx, src))
 	for i, gap := range r.closed {
 		if at := l.Find(gap.End - 1); at < len(l.DataObjects) && l.DataObjects[at].End == gap.End {
-			r.closed[i].Start = max(l.Start, l.DataObjects[at].Start) // the piece was not read before, and goes whole
+			r.closed[i].Start = max(l.Start, l.DataObjects[at].Start) // the object was not read before, and is dropped entirely
 		}
 		l.addGaps([]plan.Gap{r.closed[i].Gap})
 	}
 	return r.closed, err
 }
 
-// putFiller uploads the batches that take a log past a gap as a piece, and adds that to l.
+// putFiller uploads a data object with the batches that advance a log past a gap, and adds it to l.
 func (c *ingester) putFiller(ctx context.Context, l *layout, gap plan.ClosedGap, name metadata.ObjectName) error {
 	var builder archive.DataObjectBuilder
 	batches := gap.FillerBatches(metadata.LeaderEpoch(max(0, files.EpochAt(l.Epochs, gap.End-1))))

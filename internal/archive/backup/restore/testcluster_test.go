@@ -31,17 +31,17 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// testCluster is an empty cluster of two brokers in a synctest bubble. The logs are real, on disks in
-// memory, and nothing is replicated. The metadata log is one shared image. Broker 1 is the
+// testCluster is an empty cluster of two brokers in a synctest bubble. The logs are real, on
+// in-memory disks, and nothing is replicated. The metadata log is one shared image. Broker 1 is the
 // controller at first.
 type testCluster struct {
 	t       *testing.T
 	store   *objstoretest.Memory
 	brokers map[metadata.BrokerID]*broker
 
-	// commitGroups stands in for the group coordinators. Set it before the restore starts.
+	// commitGroups is a stub for the group coordinators. Set it before the restore starts.
 	commitGroups func([]metasync.RestoredGroup) []*wire.PbGroupCopied
-	// writeFirstBackup stands in for package backup. Set it before a take-over starts.
+	// writeFirstBackup is a stub for package backup. Set it before a takeover starts.
 	putBackup func() error
 
 	mu struct {
@@ -187,8 +187,8 @@ func (r *testCluster) tryStart(q kctlmsg.RestoreRequest) (kctlmsg.RestorePlan, e
 	}
 }
 
-// settle lets so much of the bubble's time pass that the restore gets as far as it can, and checks
-// the state that it has then.
+// settle advances the bubble's time until the restore can make no more progress, and then checks
+// its state.
 func (r *testCluster) settle(want string) *kctlmsg.RestoreStatus {
 	r.t.Helper()
 	time.Sleep(5 * time.Second)
@@ -200,7 +200,7 @@ func (r *testCluster) settle(want string) *kctlmsg.RestoreStatus {
 	return status
 }
 
-// failReads gives the reads of one object a fault, and ends all other faults.
+// failReads injects a fault into the reads of one object, and clears all other faults.
 func (r *testCluster) failReads(key string, fault objstoretest.Fault) {
 	r.store.SetFaults(func(q objstoretest.Request) objstoretest.Fault {
 		if q.Op == objstore.Get && q.Name == key {

@@ -30,7 +30,7 @@ import (
 // rejects reads until it is complete.
 
 const (
-	// coordinatorTimeout limits the wait for the coordinators of groups and transactions.
+	// coordinatorTimeout limits the wait for the group and transaction coordinators.
 	coordinatorTimeout = 15 * time.Second
 	// releaseTimeout limits the wait for consumers. It is above the default session timeout, after which
 	// a consumer that has stopped is removed from its group.
@@ -77,7 +77,7 @@ func (s *Service) beginUndelete(ctx context.Context, q kctlmsg.RestoreRequest, r
 		return kctlmsg.RestorePlan{}, err
 	}
 	u.logs = make([]metadata.UndeletedLog, len(u.topic.Logs))
-	p, err := u.decide(ctx, true) // a name that is taken need not wait for the verification
+	p, err := u.decide(ctx, true) // report a name conflict before the slow verification
 	if err == nil {
 		err = u.checkLevel(p.Begin)
 	}

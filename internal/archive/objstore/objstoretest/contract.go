@@ -14,15 +14,15 @@ import (
 	"github.com/karstlog/karst/internal/archive/objstore"
 )
 
-// RandomBytes returns n bytes that depend on seed alone.
+// RandomBytes returns n pseudorandom bytes that depend only on seed.
 func RandomBytes(seed byte, n int) []byte {
 	b := make([]byte, n)
 	_, _ = rand.NewChaCha8([32]byte{seed}).Read(b) // never fails
 	return b
 }
 
-// RunContractTests tests that a store keeps the promises of objstore.Store. The store must be empty. The
-// parameter many is the number of objects for the test of listings.
+// RunContractTests tests that a store fulfils the contract of objstore.Store. The store must be
+// empty. The parameter many is the number of objects for the test of listings.
 func RunContractTests(t *testing.T, s objstore.Store, many int) {
 	t.Run("contents and ranges", func(t *testing.T) { contents(t, s) })
 	t.Run("failing bodies", func(t *testing.T) { failingBodies(t, s) })

@@ -21,12 +21,12 @@ type Request struct {
 	Name string
 }
 
-// Fault says what happens to one request. The fields apply in their order. The zero value is no
+// Fault describes what happens to one request. The fields apply in order. The zero value is no
 // fault.
 type Fault struct {
 	Delay        time.Duration   // the request waits this long
 	Hold         <-chan struct{} // the request then waits until this channel is closed
-	Late         bool            // the request takes effect even if its caller has given up meanwhile
+	Late         bool            // the request takes effect even if its caller has cancelled it
 	Err          error           // the request fails without effect, for example with ErrUnavailable
 	LoseResponse bool            // the request takes effect, but the caller gets ErrResponseLost
 }
@@ -65,7 +65,7 @@ func (f *Faults) Requests(op objstore.Op) int {
 	return f.requests[op]
 }
 
-// Bytes returns how many bytes of objects the requests of a kind have moved.
+// Bytes returns how many bytes of objects the requests of a kind have transferred.
 func (f *Faults) Bytes(op objstore.Op) int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -73,8 +73,8 @@ func (f *Faults) Bytes(op objstore.Op) int64 {
 }
 
 // Do is called by a test store for each request. It applies the rule's fault, and runs effect
-// unless the fault prevents that. effect carries out the request, and returns the number of bytes
-// that it moved.
+// unless the fault prevents that. effect executes the request, and returns the number of bytes that
+// it transferred.
 func (f *Faults) Do(ctx context.Context, r Request, effect func() int64) error {
 	fault := f.arrive(r)
 	run := func(ctx context.Context) error {
@@ -103,7 +103,7 @@ func (f *Faults) Do(ctx context.Context, r Request, effect func() int64) error {
 	}
 }
 
-// ErrResponseLost is the error of a request whose answer was lost.
+// ErrResponseLost is the error of a request whose response was lost.
 var ErrResponseLost = errors.New("the connection was lost")
 
 func (f *Faults) arrive(r Request) Fault {

@@ -1,6 +1,6 @@
-// Package objstoretest has an object store in memory, for tests. It counts requests, and can make
-// them fail, hang or take effect late. Package s3test serves the same faults over HTTP, for tests
-// of whole brokers.
+// Package objstoretest provides an in-memory object store for tests, and the contract tests that
+// every store must pass. The store counts requests, and can make them fail, hang or take effect
+// late. Package s3test serves the same faults over HTTP, for tests of whole brokers.
 package objstoretest
 
 import (

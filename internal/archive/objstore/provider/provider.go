@@ -1,4 +1,5 @@
-// Package provider makes the client of a store from its settings.
+// Package provider creates an object store client from a broker's settings. It chooses the backend,
+// a directory or an S3 bucket, and loads the encryption keys and certificates.
 package provider
 
 import (
@@ -76,7 +77,8 @@ func readKeys(value string) (objstore.Keys, error) {
 	return objstore.ParseKeys(string(text))
 }
 
-// adviceForKey puts the existing key first, because a new one cannot read what is stored.
+// adviceForKey returns the advice for an invalid karst.store.key. It recommends the existing key
+// first, because a new key cannot decrypt what is stored.
 func adviceForKey(err error) string {
 	if errors.Is(err, fs.ErrPermission) {
 		return "do not replace the key; make the key file readable by the user that runs this process, for example " +

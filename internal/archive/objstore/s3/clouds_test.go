@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// cloud answers every request itself after 50 ms, and never dials.
+// cloud responds to every request itself after 50 ms, and never dials.
 type cloud func(*http.Request) (status int, body string)
 
 func (c cloud) RoundTrip(r *http.Request) (*http.Response, error) {

@@ -33,7 +33,7 @@ func (credentialChain) IsExpired() bool { return true }
 func (c credentialChain) Retrieve() (credentials.Value, error) { return c.RetrieveWithCredContext(nil) }
 
 func (c credentialChain) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
-	// A renewal outlives the request that has caused it.
+	// A refresh of the credentials must not be cancelled with the request that triggered it.
 	v, err := c.keys.Get(awskeys.WithWarnings(context.Background(), c.warn))
 	switch _, missing := errors.AsType[*awskeys.MissingError](err); {
 	case !missing:

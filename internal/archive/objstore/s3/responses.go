@@ -12,19 +12,21 @@ import (
 	"strings"
 )
 
-// A status of 200 does not prove that a request was carried out. S3 may have sent it before it
-// failed, and then puts the error into the body. A proxy or a login page answers 200 to anything.
-// After an upload the broker deletes its own copy, and after a wrong download it takes an object
-// for damaged. So a success counts only if it looks as an S3 server's answer to that request does.
+// Status 200 does not guarantee that a request was executed. S3 may send the status before the
+// request fails, and then puts the error into the body. A proxy or a login page responds with 200
+// to anything. A false success is dangerous: after an upload the broker deletes its own copy, and
+// after a wrong download it considers the object corrupt. So a success counts only if it looks like
+// an S3 server's response to that request.
 //
-// The check is in the transport because minio-go does not pass on the body of a success.
+// The check is in the transport because minio-go does not expose the body of a successful response.
 
 var errNotS3 = errors.New("the server reported success, but its response is not a valid S3 response")
 
-// maxResponseBytes is far more than the answer to a deletion of objstore.DeleteBatch names has.
+// maxResponseBytes is far larger than the response to a deletion of objstore.DeleteBatch names.
 const maxResponseBytes = 8 << 20
 
-// checkedTransport sends the requests of one call with that call's context, and checks the answers.
+// checkedTransport sends the requests of one call with that call's context, and validates the
+// responses.
 type checkedTransport struct {
 	ctx  context.Context
 	next http.RoundTripper
@@ -51,14 +53,14 @@ func (t checkedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// confirms reports whether the answer to an upload or a deletion is that of an S3 server.
+// confirms reports whether the response to an upload or a deletion is a valid S3 response.
 func confirms(r *http.Request, header http.Header, body []byte) bool {
 	empty := len(bytes.TrimSpace(body)) == 0
 	switch r.Method {
 	case http.MethodPut:
 		// The ETag need not be the checksum: with encryption by the server it is not.
 		etag := strings.Trim(header.Get("ETag"), `"`)
-		sum, _ := hex.DecodeString(etag) // another form is no checksum
+		sum, _ := hex.DecodeString(etag) // an ETag in another format is not a checksum
 		return etag != "" && (empty || base64.StdEncoding.EncodeToString(sum) == r.Header.Get("Content-MD5"))
 	case http.MethodPost:
 		return rootElement(body) == "DeleteResult"
@@ -69,6 +71,6 @@ func confirms(r *http.Request, header http.Header, body []byte) bool {
 // rootElement returns the name of an XML document's first element, or "" if there is none.
 func rootElement(body []byte) string {
 	var root struct{ XMLName xml.Name }
-	_ = xml.Unmarshal(body, &root) // the name is set even if the rest is cut off
+	_ = xml.Unmarshal(body, &root) // the name is set even if the rest is truncated
 	return root.XMLName.Local
 }

@@ -75,7 +75,7 @@ func TestNoSuchKeyOnListingReportsWrongEndpoint(t *testing.T) {
 	}
 }
 
-// No request of this test leaves the process: the recorder stands in for both services.
+// No request of this test leaves the process: the recorder fakes both services.
 func TestValidCredentialsAreKeptAfterAFailedRefresh(t *testing.T) {
 	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1:1/role")
 	for _, status := range []int{http.StatusInternalServerError, http.StatusOK} {

@@ -243,8 +243,8 @@ func (b *Bucket) Delete(ctx context.Context, names []string) error {
 	return cmp.Or(err, ctx.Err())
 }
 
-// translateError translates an error from minio-go into one of the errors of package objstore, where
-// one fits. Its message names the setting that mends the problem.
+// translateError translates an error from minio-go into one of the errors of package objstore,
+// where one fits. Its message names the setting that fixes the problem.
 func (b *Bucket) translateError(err error) error {
 	if failure, ok := errors.AsType[*url.Error](err); ok {
 		if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted {
@@ -266,13 +266,13 @@ func (b *Bucket) translateError(err error) error {
 	detail := e.Code + ": " + strings.Join(strings.Fields(e.Message), " ")
 	switch {
 	case e.StatusCode == http.StatusNotFound && e.XMLName.Local == "":
-		// A proxy whose backend is gone answers 404 for every object, which must not count as a
-		// missing object.
+		// A proxy whose backend is down responds with 404 for every object, which must not count as
+		// a missing object.
 		return fmt.Errorf("%s returned 404, but not as a valid S3 response", b.endpoint.Host)
 	case e.Code == minio.NoSuchKey:
 		return objstore.ErrNotFound
 	case strings.HasPrefix(e.Code, "SlowDown") || e.StatusCode == http.StatusTooManyRequests,
-		e.StatusCode == http.StatusServiceUnavailable && e.XMLName.Local != "": // not a proxy without its server
+		e.StatusCode == http.StatusServiceUnavailable && e.XMLName.Local != "": // not a proxy whose backend is down
 		return fmt.Errorf("%w (%s)", objstore.ErrThrottled, detail)
 	case e.Code == "InvalidObjectState":
 		return objstore.ErrColdStorage

@@ -24,7 +24,7 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// TestMain removes what the machine could tell a client about AWS or a proxy.
+// TestMain removes the AWS and proxy configuration that a client could inherit from the machine.
 func TestMain(m *testing.M) {
 	for _, variable := range os.Environ() {
 		name, _, _ := strings.Cut(variable, "=")
@@ -87,7 +87,7 @@ func TestRequestsAreRetriedAfterThrottlingLostResponseAndHang(t *testing.T) {
 	}
 }
 
-// recorder answers every request itself, and never dials.
+// recorder responds to every request itself, and never dials.
 type recorder struct {
 	mu   sync.Mutex
 	seen []*http.Request
@@ -225,7 +225,7 @@ func write(t *testing.T, text string) string {
 	return file
 }
 
-// No request of this test leaves the process: the recorder stands in for every service.
+// No request of this test leaves the process: the recorder fakes every service.
 func TestCredentialsComeOnlyFromConfiguredSources(t *testing.T) {
 	const ofRole = `"AccessKeyId":"ROLE","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"`
 	resp := func(w http.ResponseWriter, r *http.Request) {

@@ -98,7 +98,7 @@ func (p *part) batch(valueBytes int, timestamps ...int64) batch.Batch {
 	return b
 }
 
-// put writes a piece, and adds it to the catalog.
+// put writes a data object, and adds it to the catalog.
 func (p *part) put(batches []batch.Batch, aborted ...files.AbortedTxn) {
 	w := archive.DataObjectBuilder{BlockBytes: p.blockBytes}
 	var object []byte
@@ -115,7 +115,7 @@ func (p *part) log() replica.RemoteLog { return replica.RemoteLog{PartitionID: p
 
 func (p *part) key(obj archive.DataObject) string { return archive.DataObjectKey(p.id, obj.Name) }
 
-// fill writes and commits pieces of equal batches, whose timestamp is their offset.
+// fill writes and commits data objects of equal batches, whose timestamp is their offset.
 func (p *part) fill(dataObjects, batches, valueBytes int) *part {
 	for range dataObjects {
 		for range batches {

@@ -16,14 +16,14 @@ const decodedRatio = 4
 
 var errNoPointer = errors.New("the cluster's metadata does not contain the location of the partition's tiered records")
 
-// tableKey identifies the index of a piece in the cache. With a zero piece, it identifies the
+// tableKey identifies the index of a data object in the cache. With a zero obj, it identifies the
 // partition's catalog.
 type tableKey struct {
 	id  replica.RemoteLog
 	obj metadata.ObjectName
 }
 
-// table is a cached lookup table: either a partition's catalog or a piece's index.
+// table is a cached lookup table: either a partition's catalog or a data object's index.
 type table struct {
 	entry
 	pointer metadata.ArchivePointer // the pointer for which the catalog was read; zero for an index
@@ -59,9 +59,9 @@ func (r *Reader) catalog(ctx context.Context, id replica.RemoteLog, localStart i
 }
 
 // dropStaleCatalog drops a partition's catalog from the cache if a read has found an object missing
-// or damaged. The leader may have replaced that object, or the controller may have rebuilt the
-// catalog under its name. It reports whether the caller should try again at once, which is if the
-// catalog was an old one.
+// or corrupt. The leader may have replaced that object, or the controller may have rebuilt the
+// catalog under the same name. It reports whether the caller should retry immediately, which is the
+// case if the cached catalog was an old one.
 func (r *Reader) dropStaleCatalog(id replica.RemoteLog, old bool, err error) bool {
 	if !storereader.IsMissingOrCorrupt(err) {
 		return false
@@ -88,7 +88,7 @@ func (r *Reader) index(ctx context.Context, id replica.RemoteLog, obj archive.Da
 	return l.index, nil
 }
 
-// tableLoad says how to load a catalog or an index that is not in the cache.
+// tableLoad describes how to load a catalog or an index that is not in the cache.
 type tableLoad struct {
 	objectBytes int64
 	pointer     metadata.ArchivePointer

@@ -61,8 +61,8 @@ func (r *Reader) load(ctx context.Context, s *span, from int64) {
 	case err == nil:
 		pinned := pinTime
 		if time.Since(s.used) > pinTime {
-			// No reader has asked for these batches for a long time, so protect them from eviction only
-			// briefly. A fetch that still waits for them will read them at once.
+			// No reader has asked for these batches for a long time, so protect them from eviction
+			// only briefly. A fetch that still waits for them will read them immediately.
 			pinned = shortPinTime
 		}
 		s.batches, s.aborted, s.through = &got.batches, got.aborted, got.through
@@ -147,9 +147,9 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 	return got, r.reportIfLost(archive.KindDataObject, s.id.PartitionID, obj.Name, err)
 }
 
-// chooseBlocks chooses which blocks of a piece a span loads, and sets the span's range. A small
-// piece is treated as one block and read whole. That saves the request for its index, and lets
-// read-ahead go on to the next piece at once.
+// chooseBlocks chooses which blocks of a data object a span loads, and sets the span's range. A
+// small object is treated as one block and read completely. That saves the request for its index,
+// and lets read-ahead proceed to the next object immediately.
 func (r *Reader) chooseBlocks(ctx context.Context, s *span, obj archive.DataObject, from int64,
 ) (blocks []archive.Block, whole bool, err error) {
 	r.mu.Lock()
@@ -174,7 +174,7 @@ func (r *Reader) chooseBlocks(ctx context.Context, s *span, obj archive.DataObje
 }
 
 // reserveMemory reserves room in the cache for a span. If a reader waits for the span, it waits for
-// room. A read-ahead takes only spare room, and is given up if there is none.
+// room. A read-ahead takes only spare room, and is abandoned if there is none.
 func (r *Reader) reserveMemory(ctx context.Context, s *span, size int64) error {
 	r.mu.Lock()
 	wanted := s.wanted

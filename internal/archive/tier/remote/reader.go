@@ -1,11 +1,11 @@
-// Package remote serves archived records to a broker's readers, through one cache in memory.
+// Package remote serves archived records to a broker's readers, through one in-memory cache.
 //
 // A read never waits for the object store, so a slow store does not delay the local partitions of
 // the same fetch. The cache holds spans: runs of a partition's batches, each loaded by one range
-// request. A read either finds its span, or starts a load and tells the caller when to try again. A
-// span has all that a reader needs, including its aborted transactions. Only loads use catalogs and
-// indexes. So a reader makes progress even if the cache holds nothing but its span, and however
-// often the partition gets a new catalog.
+// request. A read either finds its span, or starts a load and returns a context that signals when
+// to try again. A span has everything that a reader needs, including its aborted transactions. Only
+// loads use catalogs and indexes. So a reader makes progress even if the cache holds nothing but
+// its span, and however often the partition gets a new catalog.
 package remote
 
 import (
@@ -34,8 +34,8 @@ import (
 )
 
 const (
-	// Together, the workers for loads and for timestamp searches do not exceed the number of reads
-	// that the store's client runs at once.
+	// Together, the workers for loads and for timestamp searches do not exceed the number of
+	// concurrent reads that the store's client allows.
 	loadWorkers, searchWorkers = 48, 16
 	maxLoads, maxSearches      = 4096, 1 << 16 // how many of each may be queued
 
@@ -59,7 +59,7 @@ type Options struct {
 	// Topic returns a topic's name, for reports of failures. It must not block. It may be nil if
 	// Failures is nil.
 	Topic func(uuid.UUID) string
-	// OnLostObject, if set, is told of an object that is missing or damaged. It must not block.
+	// OnLostObject, if set, is called for an object that is missing or corrupt. It must not block.
 	OnLostObject func(archive.Key)
 	Registry     prometheus.Registerer // nil: metrics are not registered
 }
@@ -224,8 +224,8 @@ func (r *Reader) partition(id metadata.PartitionID) storereader.Partition {
 	return storereader.Partition{Store: r.o.Store, ID: id}
 }
 
-// reportIfLost reports the object that a read has failed on, if err says that it is lost, and returns
-// err. A catalog stands for any of its pieces.
+// reportIfLost reports the object on which a read has failed, if err means that the object is lost,
+// and returns err. A report of a catalog covers any of its data objects.
 func (r *Reader) reportIfLost(kind archive.Kind, id metadata.PartitionID, name metadata.ObjectName, err error) error {
 	k := archive.Key{Kind: kind, Partition: id, Name: name}
 	if corruption, ok := errors.AsType[*archive.CorruptionError](err); ok {

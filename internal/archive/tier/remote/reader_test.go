@@ -271,7 +271,7 @@ func TestMissingDataObjectIsLookedUpInTheCurrentCatalog(t *testing.T) {
 		p := newFixture(t, 1<<20).part(0, 0).fill(3, 2, 10)
 		_, err := p.await(p.request(0, 1))
 		p.must(err)
-		for _, obj := range p.catalog.DataObjects { // as if the pieces were merged and then deleted
+		for _, obj := range p.catalog.DataObjects { // as if the objects were merged and then deleted
 			p.faults.SetRaw(p.key(obj), nil)
 		}
 		p.catalog.DataObjects = nil

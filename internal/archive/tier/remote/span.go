@@ -15,17 +15,17 @@ const (
 	// aheadBytes is the most that is read ahead for one reader, in requests of up to rangeBytes
 	// each.
 	aheadBytes, rangeBytes = 8 << 20, 2 << 20
-	// minAheadBytes is the least that one read-ahead request counts towards the limit aheadBytes.
-	// That bounds the number of requests when the archived objects are small.
+	// minAheadBytes is the minimum that one read-ahead request counts towards the limit aheadBytes.
+	// That bounds the number of requests when the data objects are small.
 	minAheadBytes = 512 << 10
 )
 
 // span is a cached run of a partition's batches, which serves reads at the offsets [from, end).
 //
-// A read cannot wait for the catalog and the index, which say where blocks begin. So a span starts
-// out covering only the one offset that was asked for, and its load widens it with setRange once
-// the blocks are known. A partition's spans never overlap, so readers at nearby offsets share one
-// load. The load ends by setting either batches or err. The batches never change after that, so
+// A read cannot wait for the catalog and the index, which record where blocks begin. So a span
+// initially covers only the one offset that was requested, and its load widens it with setRange
+// once the blocks are known. A partition's spans never overlap, so readers at nearby offsets share
+// one load. The load ends by setting either batches or err. The batches never change after that, so
 // readers use them without a lock.
 type span struct {
 	entry
@@ -37,8 +37,8 @@ type span struct {
 	window     int64 // bytes to read ahead, including this span; 0 unless it is a read-ahead
 	wanted     bool  // a reader has asked for this span
 
-	notified   map[uint64]bool // the readers that have got the error of a failed load
-	notifiedAt time.Time       // when the first did
+	notified   map[uint64]bool // the readers that have received the error of a failed load
+	notifiedAt time.Time       // when the first reader received it
 
 	batches *[]byte // may include offsets outside [from, end); empty if compaction left no batch
 	aborted []files.AbortedTxn

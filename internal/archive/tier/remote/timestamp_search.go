@@ -61,8 +61,8 @@ func (r *Reader) firstRecord(ctx context.Context, q replica.RemoteRange, block a
 	return at, found, err
 }
 
-// MaxTimestamp implements replica.Remote. The catalog has each piece's largest timestamp, so a
-// piece is read only if the log start offset lies inside it.
+// MaxTimestamp implements replica.Remote. The catalog has each data object's largest timestamp, so
+// an object is read only if the log start offset lies inside it.
 func (r *Reader) MaxTimestamp(ctx context.Context, q replica.RemoteRange, floor int64) (int64, error) {
 	err := r.searchCatalog(ctx, q, floor+1, func(c *archive.Catalog) error {
 		dataObjects := c.DataObjects[c.Find(q.Start):]

@@ -39,7 +39,8 @@ func (u *Uploader) uploadTo(ctx context.Context, t archive.UploadTarget) error {
 	return u.runJobs(ctx, job{u: u, id: t.PartitionID, epoch: t.Epoch, backupEnd: t.End})
 }
 
-// runJobs runs copies of a job, one at a time, until one has completed it or finds nothing to do.
+// runJobs runs a job repeatedly, each time from a fresh copy of first, until it is complete or
+// finds nothing to do.
 func (u *Uploader) runJobs(ctx context.Context, first job) error {
 	for ctx.Err() == nil {
 		v, err := u.currentView(first.id, first.epoch)

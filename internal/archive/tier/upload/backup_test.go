@@ -133,7 +133,7 @@ func TestCompactionWaitsForFullLogUpload(t *testing.T) {
 			p.append(batch.BuilderOptions{}, fmt.Sprint(i), make([]byte, 960))
 		}
 		time.Sleep(2 * time.Second)
-		p.append(batch.BuilderOptions{}, "0", nil) // a tombstone for a key that an uploaded piece has
+		p.append(batch.BuilderOptions{}, "0", nil) // a tombstone for a key in an uploaded data object
 		time.Sleep(2 * time.Second)
 		p.write(1)
 		for !p.pointer().Exists() {

@@ -13,8 +13,8 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// commitInterval is the least pause between two commits of archive pointers. It keeps uploads from
-// flooding the metadata log, however many partitions there are.
+// commitInterval is the minimum interval between two commits of archive pointers. It keeps uploads
+// from flooding the metadata log, however many partitions there are.
 const commitInterval = time.Second
 
 // errSuperseded ends a job whose partition has changed while the job ran. It does not count as a
@@ -23,11 +23,11 @@ var errSuperseded = errors.New("the partition's leader, local log or archived da
 
 // committer commits the new archive pointers of all jobs to the metadata log.
 //
-// An upload counts only once its pointer is committed. Each entry names the leader epoch and the
-// pointer that it replaces, and the metadata log refuses it if either has changed. That fences a
-// deposed leader without conditional writes, which some object stores ignore: its objects are only
-// garbage. The committer collects the entries of many jobs into one command, and reads the store's
-// owner object once for all of them.
+// An upload takes effect only once its pointer is committed. Each entry contains the leader epoch
+// and the pointer that it replaces, and the metadata log rejects it if either has changed. That
+// fences a deposed leader without conditional writes, which some object stores ignore: its objects
+// are just garbage. The committer batches the entries of many jobs into one command, and reads the
+// store's owner object once for all of them.
 type committer struct {
 	o         *Options
 	queue     chan commit
@@ -37,10 +37,10 @@ type committer struct {
 type commit struct {
 	metadata.ArchiveCommit
 	decidedOn *metadata.Image
-	// usedStore says that the job has used the object store, so the store's owner is checked before
-	// the commit. A committed pointer lets replicas delete local segments. It must therefore not
-	// name objects in a store that another cluster has taken over, or in a directory that is no
-	// longer mounted.
+	// usedStore indicates that the job has used the object store, so the store's owner is checked
+	// before the commit. A committed pointer lets replicas delete local segments. It must therefore
+	// not reference objects in a store that another cluster has taken over, or in a directory that
+	// is no longer mounted.
 	usedStore bool
 	done      chan error
 }
@@ -115,7 +115,7 @@ func (c *committer) propose(ctx context.Context, all []commit) {
 		err = c.o.Propose(ctx, cmd)
 	}
 	if c.o.Replicas.WaitApplied(ctx, c.o.Image().Index()) != nil {
-		return // ctx has ended, so no job waits for an answer
+		return // ctx has ended, so no job waits for a result
 	}
 	im := c.o.Replicas.Image()
 	for _, e := range all {
@@ -124,7 +124,7 @@ func (c *committer) propose(ctx context.Context, all []commit) {
 }
 
 // outdated reports whether e clears a partition's archive pointer, and the topic's settings have
-// changed since that was decided. The metadata log refuses such an entry if the topic is tiered
+// changed since that was decided. The metadata log rejects such an entry if the topic is tiered
 // now.
 func (e *commit) outdated(im *metadata.Image) bool {
 	t, ok := im.TopicByID(e.Topic)

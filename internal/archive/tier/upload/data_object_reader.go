@@ -10,9 +10,9 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// dataObjectReader reads a piece's batches from the segments that they lie in. A piece may span
-// thousands of tiny segments, so the reader holds only one file open, and finds the others again
-// when it gets to them.
+// dataObjectReader reads a data object's batches from the segments that contain them. A data object
+// may span thousands of tiny segments, so the reader holds only one file open, and looks up the
+// others again when it reaches them.
 type dataObjectReader struct {
 	log   commitlog.UploadSource
 	parts []dataObjectPart
@@ -22,14 +22,14 @@ type dataObjectReader struct {
 	current int
 }
 
-// dataObjectPart is the part of a piece that lies in one segment.
+// dataObjectPart is the part of a data object that lies in one segment.
 type dataObjectPart struct {
 	commitlog.ReadOptions
-	position, bytes int64 // in the piece
+	position, bytes int64 // within the data object
 }
 
-// add verifies the batches that o asks for, as far as they lie in one segment, and makes them the
-// piece's next part. It returns false if there are none.
+// add verifies the batches that o selects, as far as they lie in one segment, and makes them the
+// data object's next part. It returns false if there are none.
 func (r *dataObjectReader) add(o commitlog.ReadOptions, visit func(batch.Batch) error) (bool, error) {
 	s, err := r.log.ReadVerified(o, visit)
 	if err != nil || s.Len() == 0 {

@@ -18,25 +18,27 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// A piece is never held in memory, because pieces are large and several are uploaded at once. Its
-// part of the segment file is read more than once instead. The first pass verifies each batch's
-// checksum and builds the index, so damage on the disk does not reach the object store. The upload
-// then streams the same bytes from the file. It compares their checksum with that of the first
-// pass, and fails before its last bytes are sent if they differ (checkedReader).
+// A data object is never held in memory, because data objects are large and several are uploaded
+// concurrently. Its part of the segment file is read more than once instead. The first pass
+// verifies each batch's checksum and builds the index, so disk corruption does not reach the object
+// store. The upload then streams the same bytes from the file. It compares their checksum with that
+// of the first pass, and fails before its last bytes are sent if they differ (checkedReader).
 
-// pendingDataObject is a piece that is verified and not yet uploaded. It holds a segment's file open.
+// pendingDataObject is a data object that is verified and not yet uploaded. It holds a segment's
+// file open.
 type pendingDataObject struct {
 	archive.DataObject
 	batches dataObjectReader
-	sum     uint32 // the CRC-32C of all the piece's batches
+	sum     uint32 // the CRC-32C of all the object's batches
 	index   []byte
 }
 
-// writeDataObjects uploads the pieces that the job's plan asks for, and returns the offset that it has
-// reached. It also replays their batches into the producer state, unless producers is nil.
+// writeDataObjects uploads the data objects that the job's plan requires, and returns the offset
+// that it has reached. It also replays their batches into the producer state, unless producers is
+// nil.
 func (j *job) writeDataObjects(ctx context.Context, producers *producer.State) (int64, error) {
 	at, segments := j.plan.From, j.SegmentsPerDataObject()
-	if j.plan.FullLog { // its segments are not those that wait, and it is replaced as a whole
+	if j.plan.FullLog { // this covers more than the pending segments, and is replaced as a whole
 		segments = math.MaxInt
 	}
 	for at < j.plan.End && (j.plan.FullLog || len(j.dataObjects) < maxDataObjects) {
@@ -62,8 +64,8 @@ func (j *job) writeDataObjects(ctx context.Context, producers *producer.State) (
 	return at, nil
 }
 
-// dataObjectSpec says which batches go into a piece: those of the offsets [from, before), until they have
-// maxBytes or come from so many segments.
+// dataObjectSpec selects the batches of a data object: those of the offsets [from, before), up to a
+// size of maxBytes and the given number of segments.
 type dataObjectSpec struct {
 	name         metadata.ObjectName
 	from, before int64
@@ -75,8 +77,8 @@ func (j *job) newSpec(from, before int64, segments int) dataObjectSpec {
 	return dataObjectSpec{j.newName(), from, before, j.DataObjectBytes, segments}
 }
 
-// prepareDataObject reads and verifies the batches of a piece, and builds its index. It returns nil if
-// the piece would have no batch.
+// prepareDataObject reads and verifies the batches of a data object, and builds its index. It
+// returns nil if the object would have no batch.
 func (j *job) prepareDataObject(ctx context.Context, q dataObjectSpec, producers *producer.State) (*pendingDataObject, error) {
 	if err := j.u.verifying.Acquire(ctx); err != nil {
 		return nil, err
@@ -123,8 +125,9 @@ func (j *job) prepareDataObject(ctx context.Context, q dataObjectSpec, producers
 	return d, nil
 }
 
-// uploadTime dates a piece. Timestamps in the future count as that time, so a clock that is behind
-// would make the piece expire early. It is therefore never older than its segments.
+// uploadTime returns the upload time to record for a data object. Retention uses that time in place
+// of timestamps in the future, so a clock that is behind would make the object expire early. The
+// result is therefore never older than the object's segments.
 func (j *job) uploadTime(p archive.DataObject, now int64) int64 {
 	if p.MaxMillis >= 0 && p.MaxMillis <= now {
 		return now
@@ -139,7 +142,7 @@ func (j *job) uploadTime(p archive.DataObject, now int64) int64 {
 	return now
 }
 
-// putDataObject uploads a prepared piece, and releases its segment file.
+// putDataObject uploads a prepared data object, and releases its segment file.
 func (j *job) putDataObject(ctx context.Context, d *pendingDataObject) error {
 	defer d.batches.Release()
 	if err := j.u.rate.Wait(ctx, d.ObjectBytes()); err != nil {
@@ -174,8 +177,8 @@ func (s *checkedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// mergeSmallDataObjects uploads runs of small pieces again, each run as one piece, and replaces the runs
-// in the catalog c.
+// mergeSmallDataObjects uploads runs of small data objects again, each run as one object, and
+// replaces the runs in the catalog c.
 func (j *job) mergeSmallDataObjects(ctx context.Context, c *archive.Catalog) error {
 	from := max(j.log.LocalStart(), j.log.Compactor().CompactedUpTo())
 	if len(c.DataObjects) < archive.MergeCount || from >= c.End {

@@ -37,8 +37,8 @@ func (p *part) erase(secret string) {
 
 func (p *part) stores(secret string) bool { return bytes.Contains(p.archived(), []byte(secret)) }
 
-// What compaction has removed is in no backup after its deadline, and tiering does not bring it
-// back.
+// A record that compaction has removed is in no backup after its deadline, and tiering does not
+// bring it back.
 func TestErasedRecordLeavesTheArchiveByItsDeadline(t *testing.T) {
 	for _, limit := range []string{"max.compaction.lag.ms", "karst.backup.retention.ms"} {
 		withFixture(t, func(t *testing.T, r *fixture) {
@@ -63,7 +63,7 @@ func TestErasedRecordLeavesTheArchiveByItsDeadline(t *testing.T) {
 					t.Fatalf("%s: %s is gone early: %v, or stays; %d keys", limit, secret, early, len(p.table()))
 				}
 			}
-			pass(2 * deadline) // the tombstone goes too
+			pass(2 * deadline) // the tombstone is removed too
 			puts := r.store.Requests(objstore.Put)
 			pass(2 * deadline)
 			if more := r.store.Requests(objstore.Put) - puts; more > 0 {

@@ -18,7 +18,7 @@ func TestLogThatIsEmptiedDuringAnUpload(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp)
 		p := r.part(0)
-		p.write(40) // one piece is due, and more may follow if they are full
+		p.write(40) // one data object is due, and more may follow if they are full
 		r.store.SetFault(objstoretest.Fault{Delay: 3 * interval}, objstore.Put)
 		pass(0)
 		_, err := p.DeleteRecords(-1)

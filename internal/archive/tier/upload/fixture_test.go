@@ -46,8 +46,8 @@ const (
 
 var topicID = uuid.UUID{7}
 
-// fixture is broker 1 with logs and a store in memory, and a metadata log that is a function. Time is
-// that of a synctest bubble, and records wait a minute for an upload.
+// fixture is broker 1 with in-memory logs and store, and a fake metadata log. It runs in a synctest
+// bubble, and records wait a minute for an upload.
 type fixture struct {
 	*Uploader
 	t      *testing.T
@@ -58,7 +58,7 @@ type fixture struct {
 	starts byte
 	stop   func()
 
-	minInterval time.Duration // takes effect at the next start
+	minInterval time.Duration // takes effect at the next restart
 	recordAge   time.Duration // how old the timestamps of new records are
 	suspected   atomic.Int32
 
@@ -128,7 +128,7 @@ func (r *fixture) must(err error) {
 
 func (r *fixture) image() *metadata.Image { return r.set.Image() }
 
-// apply stands in for the metadata log: it applies a command to the image and to the replicas.
+// apply fakes the metadata log: it applies a command to the image and to the replicas.
 func (r *fixture) apply(c metadata.Command) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -231,7 +231,7 @@ func (p *part) append(o batch.BuilderOptions, key string, value []byte) int64 {
 	return a.First
 }
 
-// write appends n batches of about 1 KiB, so that 16 fill a piece.
+// write appends n batches of about 1 KiB, so that 16 fill a data object.
 func (p *part) write(n int) {
 	p.t.Helper()
 	for range n {
@@ -254,7 +254,7 @@ func (p *part) catalog() *archive.Catalog {
 	return c
 }
 
-// archived returns the batches of all pieces.
+// archived returns the batches of all data objects.
 func (p *part) archived() (all []byte) {
 	p.t.Helper()
 	cursor := p.stored().Open(p.catalog(), 0)
@@ -268,8 +268,8 @@ func (p *part) archived() (all []byte) {
 	}
 }
 
-// checkArchived checks that the archive is exactly what was written, and that a sweep may delete
-// all other objects of the partition.
+// checkArchived checks that the archive is exactly what was written, and that garbage collection
+// may delete all other objects of the partition.
 func (p *part) checkArchived() {
 	p.t.Helper()
 	if !p.pointer().Exists() {

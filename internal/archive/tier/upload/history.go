@@ -10,16 +10,17 @@ import (
 	"github.com/karstlog/karst/internal/archive/storereader"
 )
 
-// Compaction keeps no list of what it has removed, and each replica compacts at its own pace. But a
-// piece has the bytes of the log. So the leader compares the size of the archive with that of the
-// same offsets on its disk, which needs no request and works after a restart too.
+// Compaction keeps no list of what it has removed, and each replica compacts independently. But a
+// data object has the same bytes as the log. So to detect removed records, the leader compares the
+// size of the archive with that of the same offsets on its disk, which needs no request and also
+// works after a restart.
 
-// uploadHistory is what a leader remembers of a partition's earlier uploads, also while the partition is
-// idle. Losing it costs one early upload, and one read of the catalog.
+// uploadHistory is what a leader remembers of a partition's earlier uploads, even while the
+// partition is idle. Losing it costs one early upload, and one read of the catalog.
 type uploadHistory struct {
 	epoch    metadata.LeaderEpoch
 	uploaded time.Time // when the last job that used the store ended
-	// resetMillis is when the archive's first piece was uploaded; 0: unknown.
+	// resetMillis is when the archive's first data object was uploaded, or 0 if that is unknown.
 	resetMillis int64
 	// surplus is by how many bytes the log exceeded the archive when they were first compared. A new
 	// leader may have compacted less than the former one, and must not upload erased records again.
@@ -37,13 +38,13 @@ type comparison struct {
 	committed       metadata.Stamp
 }
 
-// ages returns archive.LeaderState's Rested and SinceReset.
+// ages returns the values for SinceUpload and SinceReset in archive.LeaderState.
 func (p uploadHistory) ages(now time.Time) (sinceUpload, sinceReset time.Duration) {
 	sinceUpload, sinceReset = math.MaxInt64, math.MaxInt64
 	if !p.uploaded.IsZero() {
 		sinceUpload = time.Since(p.uploaded)
 	}
-	if p.resetMillis != 0 { // a time in the future must not put the deadline off
+	if p.resetMillis != 0 { // a time in the future must not postpone the deadline
 		sinceReset = now.Sub(time.UnixMilli(p.resetMillis)).Abs()
 	}
 	return sinceUpload, sinceReset
@@ -57,7 +58,7 @@ func (u *Uploader) historyOf(v *partitionView) uploadHistory {
 
 func (u *Uploader) historyLocked(v *partitionView) uploadHistory {
 	p := u.mu.histories[v.id]
-	if p.epoch != v.epoch { // another leader may have uploaded the log anew
+	if p.epoch != v.epoch { // another leader may have uploaded the full log again
 		return uploadHistory{epoch: v.epoch, uploaded: p.uploaded}
 	}
 	return p
@@ -85,7 +86,7 @@ func (j *job) recordIn(p *uploadHistory) {
 	}
 }
 
-// measureCompaction fills in v.Predates and v.Removed.
+// measureCompaction sets v.CatalogOutdated and v.ArchiveHasRemoved.
 func (u *Uploader) measureCompaction(v *partitionView) error {
 	v.CatalogOutdated, v.ArchiveHasRemoved = false, false
 	if v.Pointer.Bytes == 0 || v.Start < v.LocalStart || v.Start >= v.Pointer.End || v.End < v.Pointer.End {
@@ -116,8 +117,8 @@ func (u *Uploader) measureCompaction(v *partitionView) error {
 	return nil
 }
 
-// loadResetTime reads from the catalog when the archive's first piece was uploaded, if the job is about
-// to upload the log anew without knowing that. It then plans the job again.
+// loadResetTime reads from the catalog when the archive's first data object was uploaded, if the
+// job is about to upload the full log without knowing that time. It then plans the job again.
 func (j *job) loadResetTime(ctx context.Context) error {
 	if !j.ArchiveHasRemoved || j.CatalogOutdated || j.SinceReset != math.MaxInt64 {
 		return nil

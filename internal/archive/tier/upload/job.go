@@ -17,8 +17,9 @@ import (
 
 const (
 	noBackupEnd = -1
-	// maxDataObjects is the most pieces that one job uploads, unless it uploads a whole compacted log.
-	// The job then commits its progress, and other partitions get their turn.
+	// maxDataObjects is the maximum number of data objects that one job uploads, unless it uploads
+	// a compacted log in full. After that many, the job commits its progress, and other partitions
+	// get their turn.
 	maxDataObjects = 16
 	// syncTimeout is how long a job waits for the disk before it uploads only what is synced already.
 	syncTimeout = 5 * time.Second
@@ -30,23 +31,23 @@ const (
 
 // job is one upload of one partition.
 //
-// It reads the partition's current catalog, writes new pieces, writes a new catalog that lists the
-// old and the new pieces, and commits a pointer to that catalog. Every object gets a new name and
-// nothing is overwritten, so readers see no change until the commit, and a PUT that takes effect
-// late does no harm. A job that fails therefore cleans nothing up. Garbage collection deletes what
-// it has left, and the next job starts from the committed pointer. A partition has at most one job
-// at a time on a broker.
+// It reads the partition's current catalog, writes new data objects, writes a new catalog that
+// lists the old and the new data objects, and commits a pointer to that catalog. Every object gets
+// a new name and nothing is overwritten, so readers see no change until the commit, and a PUT that
+// takes effect late does no harm. A job that fails therefore needs no cleanup. Garbage collection
+// deletes what it has left, and the next job starts from the committed pointer. A partition has at
+// most one job at a time on a broker.
 type job struct {
 	u         *Uploader
 	id        metadata.PartitionID
 	epoch     metadata.LeaderEpoch
-	backupEnd int64 // the offset up to which a backup needs the partition uploaded, or noBackupEnd
-	// lost are the pieces that the job is to replace. A job with such pieces adds no records.
+	backupEnd int64 // the offset up to which a backup needs the upload, or noBackupEnd
+	// lost are the data objects that the job must replace. A job with lost objects adds no records.
 	lost []archive.DataObject
 
 	*partitionView
 	plan        archive.UploadPlan
-	dataObjects []archive.DataObject // the pieces that this job has uploaded
+	dataObjects []archive.DataObject // the data objects that this job has uploaded
 	wrote       bool                 // the store may have objects of this job
 	resume      func()               // resumes the log's compaction; nil if this job has not paused it
 
@@ -55,8 +56,8 @@ type job struct {
 	complete  bool // all that was due has been uploaded
 }
 
-// run carries out the job. If the upload of a piece fails, run still commits the earlier pieces,
-// and then returns the error.
+// run executes the job. If the upload of a data object fails, run still commits the earlier
+// objects, and then returns the error.
 func (j *job) run(ctx context.Context) error {
 	defer func() {
 		if j.resume != nil {
@@ -197,7 +198,7 @@ func (j *job) readCatalog(ctx context.Context) (*archive.Catalog, error) {
 func (j *job) applyRetention(ctx context.Context, c *archive.Catalog) error {
 	start := j.Expire(j.u.o.Now(), c.DataObjects)
 	j.u.updateHistory(j.partitionView, func(p *uploadHistory) { p.uploadTimes = j.UploadTimes })
-	if start == j.Start || j.plan.FullLog { // the catalog was not read for a whole upload
+	if start == j.Start || j.plan.FullLog { // the catalog was not read for an upload of the full log
 		return nil
 	}
 	if err := replica.RaiseTieredLogStart(j.part, j.epoch, start); err != nil {
@@ -224,8 +225,8 @@ func (j *job) pauseCompaction(ctx context.Context) error {
 	}
 }
 
-// writeObjects uploads the new objects of batches (pieces), and then a catalog that lists both the
-// previous and the new pieces.
+// writeObjects uploads the new data objects, and then a catalog that lists both the previous and
+// the new ones.
 func (j *job) writeObjects(ctx context.Context, previous *archive.Catalog) (*metadata.ArchivePointer, error) {
 	// Read the leader epochs before the upload, because the log forgets those below its start
 	// offset, which may rise meanwhile. An archive pointer with a wrong last epoch would make the

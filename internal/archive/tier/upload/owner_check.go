@@ -31,7 +31,7 @@ var (
 // It compares the store's owner object with the ownership in the cluster's metadata. Until they are
 // known to agree, the broker is halted: it neither uploads nor deletes local segments. Otherwise it
 // could rely on objects that another cluster's garbage collection deletes, or that lie in a
-// directory which the other brokers cannot see. A check by the controller alone would miss the
+// directory that the other brokers cannot see. A check by the controller alone would miss the
 // second case, so every broker makes its own. The broker must also be able to decrypt what the
 // cluster has written.
 type OwnerChecker struct {
@@ -39,8 +39,8 @@ type OwnerChecker struct {
 	Image    func() *metadata.Image
 	Interval time.Duration // remote.log.manager.task.interval.ms
 	Logger   *slog.Logger
-	// OnOwnerMismatch, if set, is called when a check finds the owner object missing, damaged or another
-	// cluster's. It must not block.
+	// OnOwnerMismatch, if set, is called when a check finds that the owner object is missing, is
+	// corrupt or belongs to another cluster. It must not block.
 	OnOwnerMismatch func()
 
 	last atomic.Pointer[ownerCheck]
@@ -53,8 +53,8 @@ type ownerCheck struct {
 	err  error
 }
 
-// Halted returns why this broker must not use the object store, or nil if it may. It answers from
-// the last check, and makes no request.
+// Halted returns why this broker must not use the object store, or nil if it may. It uses the
+// result of the last check, and makes no request.
 func (o *OwnerChecker) Halted() error {
 	im, last := o.Image(), o.last.Load()
 	switch err := errIfUnclaimed(im); {

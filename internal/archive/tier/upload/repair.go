@@ -13,16 +13,17 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// A piece is a function of its batches. So any replica that still has them can make a lost piece
-// again, and store it under its own name. That needs no commit, and mends every backup that lists
-// the piece. The replica's batches are the same ones if they are committed, end in the same leader
-// epoch, and give the same catalog entry. If no replica has them so, because compaction or
-// retention has changed the log, the leader lists new pieces in a new catalog.
+// A data object's content is determined by its batches. So any replica that still has them can
+// recreate a lost data object, and store it under its original name. That needs no commit, and
+// repairs every backup that lists the object. The replica's batches are the same ones if they are
+// committed, end in the same leader epoch, and yield the same catalog entry. If no replica has such
+// batches, because compaction or retention has changed the log, the leader uploads new data objects
+// and a new catalog.
 
 var errBehind = errors.New("the leader's high watermark is still below the end offset in the object store")
 
-// Repair uploads lost pieces again from this broker's replica, as far as that has their records. It
-// returns the pieces that it has stored under their own names.
+// Repair uploads lost data objects again from this broker's replica, as far as the replica has
+// their records. It returns the objects that it has stored under their original names.
 func (u *Uploader) Repair(ctx context.Context, m archive.RepairRequest) (repaired []metadata.ObjectName, err error) {
 	id := m.Catalog.Partition
 	p, err := u.o.Replicas.ByID(id.Topic, id.Partition)
@@ -53,7 +54,8 @@ func (u *Uploader) Repair(ctx context.Context, m archive.RepairRequest) (repaire
 	return j.reupload(ctx, c)
 }
 
-// reupload stores those pieces of c under their own names that the log gives unchanged.
+// reupload stores, under their original names, those data objects of c that the log can reproduce
+// exactly.
 func (j *job) reupload(ctx context.Context, c *archive.Catalog) (repaired []metadata.ObjectName, _ error) {
 	if err := j.u.writers.Acquire(ctx); err != nil {
 		return nil, err
@@ -86,8 +88,8 @@ func (j *job) reupload(ctx context.Context, c *archive.Catalog) (repaired []meta
 	return repaired, nil
 }
 
-// replaceLost uploads the records of the job's lost pieces that the log has, and lists the new
-// pieces in c.
+// replaceLost uploads those records of the job's lost data objects that the log has, and lists the
+// new objects in c.
 func (j *job) replaceLost(ctx context.Context, c *archive.Catalog) error {
 	for _, lost := range j.lost {
 		i, from := c.Find(lost.Start), j.ReplaceableFrom(lost)
@@ -95,7 +97,7 @@ func (j *job) replaceLost(ctx context.Context, c *archive.Catalog) error {
 			continue
 		}
 		var dataObjects []archive.DataObject
-		if from > max(lost.Start, j.Start) { // the log lacks the first offsets of a stand-in
+		if from > max(lost.Start, j.Start) { // the log does not have the first offsets of a placeholder
 			dataObjects = append(dataObjects, c.DataObjects[i])
 			dataObjects[0].End = from
 		}

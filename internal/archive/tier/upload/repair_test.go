@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// lose deletes pieces, and returns the request to mend them.
+// lose deletes data objects, and returns the request to repair them.
 func (p *part) lose(dataObjects ...archive.DataObject) archive.RepairRequest {
 	m := archive.RepairRequest{Catalog: archive.Key{Kind: archive.KindCatalog, Partition: p.id, Name: p.pointer().Catalog}}
 	for _, obj := range dataObjects {

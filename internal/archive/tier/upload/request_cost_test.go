@@ -34,7 +34,7 @@ func TestSmallUploadsRespectMinInterval(t *testing.T) {
 					}
 					time.Sleep(2 * time.Second)
 				}
-				// An upload has at most four small pieces and a catalog.
+				// An upload has at most four small data objects and a catalog.
 				if puts := r.store.Requests(objstore.Put); puts > (rounds+1)*5 {
 					t.Errorf("%d PUTs in %d pauses", puts, rounds)
 				}

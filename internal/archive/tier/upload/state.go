@@ -60,7 +60,7 @@ func (t *partitionState) recordScan(now time.Time, due bool, err error) {
 	}
 }
 
-// recordJobEnd records the outcome of a job. After failures, the pause before the next job grows
+// recordJobEnd records the outcome of a job. After failures, the backoff before the next job grows
 // from one interval to sixteen, with jitter.
 func (t *partitionState) recordJobEnd(now time.Time, j *job, err error, interval time.Duration) {
 	switch {

@@ -65,8 +65,9 @@ func (u *Uploader) topicStatus(im *metadata.Image, t *metadata.Topic, c *config.
 	}
 	for v := range u.ledPartitionsOf(im, t) {
 		if errors.As(v.err, new(*replica.NotLeaderError)) {
-			// It does not serve yet, as while it catches up with the archive. No upload has failed,
-			// and the topic's figures are unknown, as they are without a leader.
+			// The leader does not serve yet, for example because it is catching up with the
+			// archive. No upload has failed, and the topic's upload status is unknown, as it is
+			// without a leader.
 			continue
 		}
 		p := kctlmsg.ArchivedPartition{

@@ -1,11 +1,11 @@
-// Package upload copies the partitions that a broker leads into the object store. Package archive
+// Package upload uploads the partitions that a broker leads to the object store. Package archive
 // decides what to upload, and defines the terms. This package reads the logs, writes the objects,
 // and commits the archive pointers to the metadata log.
 //
-// A periodic scan starts a job for each partition that has work. A job writes pieces and a catalog,
-// and hands the new pointer to the committer, which proposes the pointers of all jobs together. A
-// job that fails at any step leaves only garbage: the next job starts from the pointer in the
-// metadata.
+// A periodic scan starts a job for each partition that has work. A job writes data objects and a
+// catalog, and passes the new pointer to the committer, which proposes the pointers of all jobs
+// together. A job that fails at any step leaves only garbage: the next job starts from the pointer
+// in the metadata.
 package upload
 
 import (
@@ -35,7 +35,8 @@ const (
 	// maxJobs bounds the jobs under way, and with that the entries of one commit. Most jobs only
 	// wait, for their turn at the object store or for the commit.
 	maxJobs = 1024
-	// maxWriters is how many jobs use the store at once: Kafka's default number of copier threads.
+	// maxWriters is how many jobs use the store concurrently: Kafka's default number of copier
+	// threads.
 	maxWriters = 10
 )
 
@@ -50,10 +51,10 @@ type Options struct {
 	// command's effect, as quorum.Quorum does.
 	Propose func(context.Context, metadata.Command) error
 	Image   func() *metadata.Image
-	// RetentionCheck is log.retention.check.interval.ms. Local segments go no more often than that,
-	// so small uploads need not be more frequent either.
+	// RetentionCheck is log.retention.check.interval.ms. Local segments are deleted no more often
+	// than that, so small uploads need not be more frequent either.
 	RetentionCheck time.Duration
-	// OnLostObject is told of a catalog that is missing or damaged. It must not block.
+	// OnLostObject is called for a catalog that is missing or corrupt. It must not block.
 	OnLostObject func(archive.Key)
 	Memory       *memory.Budget
 	Wall         func() time.Time // dates and schedules uploads
@@ -89,7 +90,7 @@ type Uploader struct {
 	}
 }
 
-// New makes an Uploader. Run runs it.
+// New returns an Uploader, which does nothing until Run is called.
 func New(o Options) *Uploader {
 	u := &Uploader{
 		o: o, metrics: newMetrics(o.Registry), wake: make(chan struct{}, 1),
@@ -122,8 +123,8 @@ func (u *Uploader) Run(ctx context.Context) error {
 	return nil
 }
 
-// SetBackupRetention applies karst.backup.retention.ms, which bounds the time until new backups
-// lack what compaction has removed.
+// SetBackupRetention applies karst.backup.retention.ms, which limits how long new backups may still
+// contain records that compaction has removed.
 func (u *Uploader) SetBackupRetention(d time.Duration) { u.backupRetention.Store(int64(d)) }
 
 // startDueJobs starts an upload job for each partition that needs one, and drops the state of
@@ -168,8 +169,8 @@ func (u *Uploader) needsJob(v *partitionView) bool {
 	return due && err == nil && !now.Before(t.retryAt)
 }
 
-// reportOutcome tells the failure tracker whether a partition's uploads succeed or fail. The grace
-// period covers the short time in which a broker has not yet read who owns the store.
+// reportOutcome reports to the failure tracker whether a partition's uploads succeed or fail. The
+// grace period covers the short time in which a broker has not yet read who owns the store.
 func (u *Uploader) reportOutcome(v *partitionView, err error) {
 	u.o.Failures.Report(taskhealth.Task{
 		Kind: taskhealth.Uploads, Topic: v.topic, Partition: v.id.Partition, Owner: partitionWork{u, v.id},
@@ -191,7 +192,7 @@ func (t partitionWork) Ended() bool {
 }
 
 // startJob runs an upload job in the background. The caller must have acquired the semaphore
-// u.jobs, which start releases.
+// u.jobs, which startJob releases.
 func (u *Uploader) startJob(ctx context.Context, g *sync.WaitGroup, v *partitionView) {
 	if u.markJobRunning(v) != nil { // a backup has started a job for this partition meanwhile
 		u.jobs.Release()
@@ -208,7 +209,7 @@ func (u *Uploader) startJob(ctx context.Context, g *sync.WaitGroup, v *partition
 }
 
 // markJobRunning marks a partition as having a running job, and returns nil. If the partition has a
-// job already, begin returns the channel that is closed when that job ends.
+// job already, it returns the channel that is closed when that job ends.
 func (u *Uploader) markJobRunning(v *partitionView) (running <-chan struct{}) {
 	u.updateState(v, func(t *partitionState) {
 		running = t.job

@@ -32,7 +32,7 @@ func (p *part) endTxn(id int64, commit bool) int64 {
 }
 
 // The log gets transactions, segment rolls and elections, while requests to the store fail, take
-// effect late or lose their answers.
+// effect late or lose their responses.
 //
 // The archive has the log's bytes, epochs, producers and aborted transactions, whichever requests
 // fail.
@@ -354,7 +354,7 @@ func TestOwnershipChangesTakeEffectImmediately(t *testing.T) {
 
 func TestDiskCorruptionIsNotArchived(t *testing.T) {
 	for name, c := range map[string]struct {
-		position     int64 // in the last batch of the second piece, whose offset is 31
+		position     int64 // in the last batch of the second data object, whose offset is 31
 		whileWriting bool
 	}{"a record": {100, false}, "an offset": {7, false}, "after the check": {100, true}} {
 		withFixture(t, func(t *testing.T, r *fixture) {
@@ -369,12 +369,12 @@ func TestDiskCorruptionIsNotArchived(t *testing.T) {
 				r.must(f.Close())
 			}
 			if c.whileWriting {
-				r.SetRate(dataObjectBytes / 10) // the second piece waits between its check and its upload
+				r.SetRate(dataObjectBytes / 10) // the second data object waits between its verification and its upload
 				pass(0)
 			}
 			corrupt()
 			pass(time.Minute)
-			p.written = p.written[:len(p.written)/40*16] // the first piece is sound
+			p.written = p.written[:len(p.written)/40*16] // the first data object is intact
 			p.checkArchived()
 			if s := p.state(); s.Error == "" || s.LocalStart != 0 || p.log().KnownCorruption() == nil {
 				t.Errorf("%s: the status is %+v, and the damage %v", name, s, p.log().KnownCorruption())
@@ -427,7 +427,7 @@ func TestRetentionRaisesTheStartBeforeTheCatalogShrinks(t *testing.T) {
 		r.must(err)
 		pass(2 * interval)
 		p.checkArchived()
-		if p.pointer().Start != 20 { // inside the first piece, which stays
+		if p.pointer().Start != 20 { // inside the first data object, which stays
 			t.Errorf("after DeleteRecords the pointer is %+v", p.pointer())
 		}
 

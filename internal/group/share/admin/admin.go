@@ -95,7 +95,7 @@ func (a *Admin) deleteStates(ctx context.Context, id string, f share.DeleteState
 	return resp.(map[string]uuid.UUID), a.requestAndApplyOps(ctx, id, share.SyncStates{}, a.apply)
 }
 
-// requestAndApplyOps sends a request to the group, which answers with operations on share states.
+// requestAndApplyOps sends a request to the group, which responds with operations on share states.
 // It applies those operations and reports the success to the group.
 func (a *Admin) requestAndApplyOps(ctx context.Context, id string, request any,
 	apply func(context.Context, []share.Op) error,

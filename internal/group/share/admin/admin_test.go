@@ -25,7 +25,7 @@ import (
 // The topics, of two partitions each.
 var topics = map[string]uuid.UUID{"jobs": {1}, "mail": {2}}
 
-// fixture is an Admin with a real coordinator and store. The store fails until openStore.
+// fixture is an Admin with a real coordinator and store. The store fails until openStore is called.
 type fixture struct {
 	*Admin
 	t      *testing.T

@@ -8,20 +8,23 @@ import (
 	"github.com/karstlog/karst/internal/group/share/store"
 )
 
-// A group begins to read a topic at one moment: when a member first subscribes, the coordinator asks
-// all leaders for the start offsets, and stores them before it assigns any partition. If each leader
-// chose at its first fetch, a partition would skip what arrives while the members work elsewhere.
+// A group starts to read all partitions of a topic at the same moment. When a member first
+// subscribes, the coordinator asks all leaders for the start offsets, and stores them before it
+// assigns any partition. If each leader chose the offset at its first fetch, a partition would skip
+// the records that arrive while the members work on other partitions.
 //
-// For a leader that does not answer, the state keeps the leader epoch of that moment. A successor
-// writes in a later epoch, so the offset can be found afterwards without trusting any timestamp.
+// If a leader does not respond, the state records the partition's leader epoch at that moment. A
+// successor writes in a later epoch, so the offset can be found afterwards without trusting any
+// timestamp.
 
-// startAttempts is how often start offsets are sent to the store, so that they outlast its failover.
+// startAttempts is how many times start offsets are sent to the store, so that they survive a
+// failover of the store.
 const startAttempts = 4
 
-// applyWithStartOffsets is apply for a group with members: it also fills in missing start offsets. It fails
-// while a partition lacks one although it may be taking records.
+// applyWithStartOffsets is like apply for a group with members: it also fills in missing start
+// offsets. It fails while a partition that may be receiving records has no start offset.
 func (a *Admin) applyWithStartOffsets(ctx context.Context, ops []share.Op) error {
-	_ = a.groups.ChooseShareStartOffsets(ctx, ops) // a leader that does not answer is asked again below
+	_ = a.groups.ChooseShareStartOffsets(ctx, ops) // a leader that does not respond is asked again below
 	var results []store.Result
 	for range startAttempts {
 		results = a.store.Do(ctx, ops...)

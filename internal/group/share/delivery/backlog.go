@@ -8,8 +8,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// setTimerLocked ends a wait on time, which wakes the fetches. A distant one is left to a later
-// sweep, so no timer outlives its queue for long.
+// setTimerLocked sets a timer that ends a backoff or a delay on time, which wakes the waiting
+// fetches. A distant deadline is left to a later sweep, so that no timer keeps running long after
+// its queue is closed.
 func (q *queue) setTimerLocked(due time.Duration) {
 	switch left := due - q.s.now(); {
 	case left > 2*sweepInterval || len(q.waiters) == 0:
@@ -20,8 +21,8 @@ func (q *queue) setTimerLocked(due time.Duration) {
 	}
 }
 
-// Backlog describes a share group's unfinished records in a partition that this broker leads. It does
-// not wait for a queue to load. Without a queue, no pause has begun.
+// Backlog describes a share group's unfinished records in a partition that this broker leads. It
+// does not wait for a queue to load. Without a queue, no retry backoff has begun.
 func (s *Service) Backlog(key share.Key, stored kctlmsg.LagQuery, logEnd int64) share.Backlog {
 	logStart, _ := replica.LogStart(s.o.Set, key.Topic, key.Partition)
 	start := max(stored.Offset, logStart)
@@ -37,7 +38,7 @@ func (s *Service) Backlog(key share.Key, stored kctlmsg.LagQuery, logEnd int64) 
 				b, loaded = own, true
 				b.Counted = new(p.Discarded())
 			} else {
-				p.MarkDirty() // the failure of its save tells the queue of the reset
+				p.MarkDirty() // the save will fail, which notifies the queue of the reset
 			}
 		})
 		q.flush()
@@ -54,7 +55,7 @@ func (s *Service) Backlog(key share.Key, stored kctlmsg.LagQuery, logEnd int64) 
 	switch young, found := replica.PeekOffsetForTime(part, s.o.Wall().UnixMilli()-b.DelayMs+1, logEnd); {
 	case !found:
 		b.Delayed = 0
-	case young < b.FirstUndelivered: // a delivered record with a timestamp from the future hides the answer
+	case young < b.FirstUndelivered: // a delivered record with a future timestamp hides the result
 	case loaded:
 		b.Delayed = min(b.Delayed, logEnd-young)
 	default:

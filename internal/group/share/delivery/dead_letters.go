@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	maxDeadLetters     = 1000     // dead letters in one round
+	maxDeadLetters     = 1000     // dead-letter records in one round
 	maxDeadLetterBytes = 64 << 20 // in one batch, whatever the topic allows
 )
 
@@ -37,9 +37,9 @@ var errDeadLetterTopic = errors.New("the dead-letter topic cannot be used")
 
 var errNoDeadLetterTopic = errors.New("the records reached the delivery limit, and the group has no dead-letter topic")
 
-// forwardDeadLetters writes the queue's dead letters (KIP-1191) until none is left. A record stays
-// in flight until its letter is committed and synced, so a failover or a power failure may repeat a
-// letter and cannot lose one.
+// forwardDeadLetters writes the queue's dead-letter records (KIP-1191) until none is left. A record
+// stays in flight until its dead-letter record is committed and synced, so a failover or a power
+// loss may duplicate a dead-letter record but cannot lose one.
 func (q *queue) forwardDeadLetters(ctx context.Context) {
 	work := q.failingWork(taskhealth.DeadLetters)
 	defer q.s.o.Failures.Report(work, nil)
@@ -65,8 +65,9 @@ func (q *queue) forwardDeadLetters(ctx context.Context) {
 	}
 }
 
-// dueDeadLetters returns the next records that need a letter, and ends the forwarding if there are none.
-// A user who unsets the dead-letter topic gives up the records that were kept for it.
+// dueDeadLetters returns the next records to write to the dead-letter topic, and ends the
+// forwarding if there are none. If a user has unset the dead-letter topic, the records that were
+// waiting for it are discarded.
 func (q *queue) dueDeadLetters() (due []share.Batch, conf *config.ShareGroup) {
 	q.update(func(p *share.Partition) {
 		if conf = p.Config; conf.DeadLetters.Topic == "" {
@@ -79,7 +80,8 @@ func (q *queue) dueDeadLetters() (due []share.Batch, conf *config.ShareGroup) {
 	return due, conf
 }
 
-// newDeadLetterWriter returns a writer for the group's dead-letter topic, which it creates if it may.
+// newDeadLetterWriter returns a writer for the group's dead-letter topic. It creates the topic if
+// the settings allow that.
 func (q *queue) newDeadLetterWriter(ctx context.Context, conf *config.ShareGroup) (*deadLetterWriter, error) {
 	im, name := q.s.o.Set.Image(), conf.DeadLetters.Topic
 	topic, exists := im.Topic(name)
@@ -101,7 +103,8 @@ func (q *queue) newDeadLetterWriter(ctx context.Context, conf *config.ShareGroup
 	return &deadLetterWriter{queue: q, conf: conf, topic: topic, maxBytes: maxDeadLetterBatchBytes(&settings)}, err
 }
 
-// maxDeadLetterBatchBytes is the size of the records of a batch that a topic is sure to accept.
+// maxDeadLetterBatchBytes returns the total size of records in one batch that the topic is sure to
+// accept.
 func maxDeadLetterBatchBytes(c *config.TopicConfig) int {
 	room := min(c.Records.MaxBatchBytes, c.Segment.Bytes, maxDeadLetterBytes) - batch.HeaderSize
 	if codec := c.Records.Codec; codec != "producer" && codec != "uncompressed" {
@@ -120,9 +123,9 @@ type deadLetterWriter struct {
 	size     int
 }
 
-// write writes the letters, and archives their records.
+// write writes the dead-letter records, and archives the original records.
 func (l *deadLetterWriter) write(ctx context.Context, due []share.Batch) error {
-	if err := l.flush().wait(ctx); err != nil { // a deposed leader writes no letters
+	if err := l.flush().wait(ctx); err != nil { // a deposed leader writes no dead-letter records
 		return err
 	}
 	reader := batch.NewReader(0) // NextWithin bounds the memory
@@ -158,8 +161,8 @@ func (l *deadLetterWriter) write(ctx context.Context, due []share.Batch) error {
 	return nil
 }
 
-// addBatch adds the dead letters for offsets of one record batch. If the batch cannot be
-// decompressed, its letters have no copy of the record.
+// addBatch adds the dead-letter records for offsets of one record batch. If the batch cannot be
+// decompressed, they contain no copy of the original record.
 func (l *deadLetterWriter) addBatch(ctx context.Context, reader *batch.Reader, b batch.Batch, due []share.Batch) error {
 	readErr := reader.Reset(b)
 	more := readErr == nil && reader.NextWithin(l.maxBytes)
@@ -185,8 +188,9 @@ func (l *deadLetterWriter) addBatch(ctx context.Context, reader *batch.Reader, b
 	return nil
 }
 
-// buildDeadLetter builds the dead letter for a record, with Kafka's headers. It includes a copy of
-// the record if the group asks for that. omitted is set if the value is known to be left out.
+// buildDeadLetter builds the dead-letter record for a record, with Kafka's headers. It includes a
+// copy of the original if the group asks for that. omitted is set if the value is known to be left
+// out.
 func (l *deadLetterWriter) buildDeadLetter(original *batch.Record, deliveries int16, omitted string) batch.Record {
 	cause := "Offset rejected by client."
 	if int(deliveries) >= l.conf.DeliveryLimit {
@@ -237,8 +241,8 @@ func (l *deadLetterWriter) add(ctx context.Context, r batch.Record) error {
 	return nil
 }
 
-// send commits the pending dead letters and archives their original records, so that a retry does
-// not write those dead letters again.
+// send commits the pending dead-letter records and archives the original records, so that a retry
+// does not write them again.
 func (l *deadLetterWriter) send(ctx context.Context) error {
 	if len(l.pending) == 0 {
 		return nil
@@ -299,8 +303,8 @@ func (s *Service) appendDeadLetters(ctx context.Context, topic uuid.UUID, partit
 	return replica.WaitDurable(ctx, part, a.Epoch, a.Last+1)
 }
 
-// API returns the route that accepts other brokers' dead letters on the cluster port. The handler
-// blocks its connection until they are committed.
+// API returns the route that accepts dead-letter records from other brokers on the cluster port.
+// The handler blocks its connection until they are committed.
 func (s *Service) API() protocol.API {
 	api := wire.DeadLetters.Route(func(c *protocol.Call, req *wire.PbDeadLetters) {
 		var topic uuid.UUID

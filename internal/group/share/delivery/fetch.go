@@ -59,9 +59,10 @@ func (x *shareCall) fetch(ctx context.Context) {
 	}
 }
 
-// shortenWaitForAcks brings the deadline forward if the member's own records keep a window
-// full. A client that fetches ahead sends their acknowledgements only after this answer, so all
-// members would sit out the wait. The wait grows with the locks' age, so slow work causes no spin.
+// shortenWaitForAcks brings the deadline forward if the member's own records keep an in-flight
+// window full. A client that prefetches sends their acknowledgements only after this response, so
+// all members would be blocked for the whole wait. The wait grows with the age of the locks, so
+// slow processing does not cause a busy loop.
 func (x *shareCall) shortenWaitForAcks(fetchable []fetchedPartition) {
 	for _, src := range fetchable {
 		if !src.ready {
@@ -76,7 +77,7 @@ func (x *shareCall) shortenWaitForAcks(fetchable []fetchedPartition) {
 	}
 }
 
-// park makes appends fire when one of the partitions has more to read.
+// park makes the waiter appends fire when one of the partitions has more to read.
 func park(appends *replica.Waiter, partitions []fetchedPartition) {
 	appends.Arm(1, len(partitions))
 	for _, src := range partitions {

@@ -8,14 +8,16 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Once the log has deleted offsets, nobody can tell which of them held records. So a queue moves past
-// markers and aborted records as soon as they are next, without waiting for a fetch. A loss then begins
-// with a real record, and its count is too high only by what lay behind that record.
+// Once the log has deleted offsets, it is impossible to know which of them held records. So a queue
+// advances past markers and aborted records as soon as they are next, without waiting for a fetch.
+// A loss then begins with a real record, and its count is too high only by the markers and aborted
+// records that followed that record.
 //
-// A group without members has no queue in memory. Its coordinator measures its lag every minute, and
-// that loads the queue if there is something to count or to skip, or a dead letter to write.
+// A group without members has no queue in memory. Its coordinator measures its lag every minute,
+// and that loads the queue if there is something to count or to skip, or a dead-letter record to
+// write.
 
-// maxRefreshBatches and maxSkippedBytes bound what one call of settle reads.
+// maxRefreshBatches and maxSkippedBytes bound how much one call of refresh reads.
 const maxRefreshBatches = 1000
 
 // refresh brings a loaded queue up to date with the time and the log.
@@ -43,8 +45,9 @@ func (q *queue) refresh() {
 	}
 }
 
-// skipUndeliverable returns the offset after the batches, up to a number, that follow an offset and
-// have nothing for a consumer. found says that a record comes next. It reads only the local log.
+// skipUndeliverable starts at an offset, skips up to the given number of batches that have nothing
+// for a consumer, and returns the offset after them. found reports whether a record comes next. It
+// reads only the local log.
 func skipUndeliverable(part *replica.Partition, ends replica.Ends, at int64, committed bool, batches int,
 ) (next int64, found bool) {
 	end := ends.HighWatermark
@@ -68,15 +71,16 @@ func skipUndeliverable(part *replica.Partition, ends replica.Ends, at int64, com
 		}
 		whole, _ := replica.PeekBatches(part, at, 1, true) // after an error, Next fails too
 		if b, _, err = batch.Next(whole); err != nil || b.Check() != nil || !isUndeliverable(b, aborted) {
-			break // a damaged header must not archive records
+			break // a corrupt header must not archive records
 		}
 		at, read = b.NextOffset(), read+len(b)
 	}
 	return at, false
 }
 
-// loadIfOutdated begins to load a queue if settle would change its stored state, and reports whether
-// this broker counts its losses. It leaves a copy alone, whose mirror would take that for a read.
+// loadIfOutdated starts to load a queue if refresh would change its stored state, and reports
+// whether this broker counts the queue's losses. It skips a partition that is ingesting, because
+// its mirror would mistake the change for a read by the group.
 func (s *Service) loadIfOutdated(key share.Key, part *replica.Partition, stored kctlmsg.LagQuery) (counts bool) {
 	t, ok := s.o.Set.Image().TopicByID(key.Topic)
 	ends, err := part.Ends(-1)

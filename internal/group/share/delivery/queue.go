@@ -39,13 +39,13 @@ type queue struct {
 	reading sync.Mutex // held while a fetch reads the log, so that two do not read the same records
 
 	dismissedMs atomic.Int64 // see kctlmsg.LagQuery
-	deliverable atomic.Int64 // one more than the offset at which settle has last found a record
+	deliverable atomic.Int64 // one more than the offset at which refresh last found a record
 
 	mu             sync.Mutex
 	sharePartition *share.Partition // nil until loaded
 	failure        error            // of the last load or save; nothing is acquired meanwhile
 	working        bool             // a goroutine loads or saves
-	forwarding     bool             // a goroutine writes dead letters
+	forwarding     bool             // a goroutine writes dead-letter records
 	saving, next   *stateSave       // the save in flight, and the one that will follow it
 	saved          time.Duration
 	waiters        map[signal]struct{}
@@ -98,7 +98,7 @@ func (q *queue) watch(c signal) (ready bool, failure error) {
 	return q.sharePartition != nil && q.failure == nil, q.failure
 }
 
-// beginLoad starts loading the state, and reports whether it is still to come.
+// beginLoad starts loading the state, and reports whether the load is still pending.
 func (q *queue) beginLoad() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -224,7 +224,7 @@ func (q *queue) noteOutcomeLocked(err error) {
 	}
 	q.failure = err
 	if !errors.Is(err, store.ErrNotAvailable) {
-		err = nil // other errors concern the group, and are no failure of the coordinator
+		err = nil // other errors concern the group, and are not a coordinator failure
 	}
 	work := q.failingWork(taskhealth.ShareCoordinator)
 	work.Expiry = taskhealth.RetryExpiry // it is tried again only while members fetch
@@ -271,8 +271,8 @@ func (q *queue) load(ctx context.Context) (*share.Partition, error) {
 }
 
 // withoutLostRecords returns the state without the offsets of records that the log has lost in a
-// power failure or an unclean election. New records reuse those offsets, and would otherwise count
-// as processed.
+// power loss or an unclean leader election. New records reuse those offsets, and would otherwise
+// count as processed.
 func (q *queue) withoutLostRecords(s share.State) share.State {
 	if s.UnseenEpoch == 0 {
 		return s
@@ -295,7 +295,8 @@ func (q *queue) sweep() {
 	q.refresh()
 	q.mu.Lock()
 	p := q.sharePartition
-	// If waits began again with each visit, a worker that comes only now and then would get nothing.
+	// If unloading restarted the backoffs and delays, a worker that connects only occasionally
+	// would never receive those records.
 	needed := len(q.waiters) > 0 || p != nil && p.HasPendingTimers(ends.HighWatermark)
 	switch {
 	case q.working:

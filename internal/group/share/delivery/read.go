@@ -137,14 +137,15 @@ func (r *partitionRead) loadAndAcquire(res *replica.ReadResult, at int64) (next 
 func (r *partitionRead) acquireBatches(p *share.Partition, chunk []byte, at int64, res *replica.ReadResult,
 ) (int64, bool, error) {
 	now := r.queue.s.now()
-	// A marker goes with the last record before it: if it stayed, its deletion would look like a loss.
+	// A marker is consumed with the last record before it. If it remained, its deletion would look
+	// like a loss.
 	for !r.Full() || len(chunk) >= batch.HeaderSize && batch.Batch(chunk).Control() {
 		b, rest, err := batch.Next(chunk)
 		if errors.Is(err, batch.ErrShort) {
 			return at, true, nil
 		}
 		if err == nil {
-			err = b.Check() // a damaged header must not archive records, nor a damaged batch use up their deliveries
+			err = b.Check() // a corrupt batch must not archive records or use up their delivery attempts
 		}
 		open := err == nil
 		if open && at < b.NextOffset() {

@@ -22,13 +22,14 @@ type Request struct {
 	Authorize func(topic string) error
 }
 
-// PartitionAcks is a partition that a request names. A fetch adds it to the session.
+// PartitionAcks is a partition of a request, with its acknowledgements. A fetch adds the partition
+// to the session.
 type PartitionAcks struct {
 	share.TopicPartition
 	Acks []share.Ack
 }
 
-// Fetch is what a ShareFetch asks for.
+// Fetch holds the parameters of a ShareFetch.
 type Fetch struct {
 	Deadline              time.Time
 	MinBytes, MaxBytes    int
@@ -38,7 +39,8 @@ type Fetch struct {
 	Forget                []share.TopicPartition
 }
 
-// Response has a result for each partition that the request names, that has records, or that has an error.
+// Response has a result for each partition that is in the request, that has records, or that has an
+// error.
 type Response struct {
 	LockDuration time.Duration
 	Results      []*Result

@@ -1,5 +1,7 @@
-// Package delivery hands out the records of the partitions that this broker leads to the members of share groups. It holds
-// the share sessions, drives one share.Partition for each group and partition, and writes dead letters.
+// Package delivery serves ShareFetch and ShareAcknowledge requests: it hands out the records of the
+// partitions that this broker leads to the members of share groups. It holds the share sessions,
+// drives one share.Partition (a queue) for each group and partition, and writes dead-letter
+// records.
 //
 // Lock order: session.fetching, queue.reading, Service.mu, queue.mu.
 package delivery
@@ -27,10 +29,11 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// sweepInterval is how often locks are expired and failed loads, saves and dead letters are retried.
+// sweepInterval is how often locks are expired, and how often failed loads, saves and dead-letter
+// writes are retried.
 const sweepInterval = 500 * time.Millisecond
 
-// Options is what a Service is built from.
+// Options configures a Service.
 type Options struct {
 	BrokerID metadata.BrokerID
 	Set      *replica.Set
@@ -38,7 +41,7 @@ type Options struct {
 	Config   config.Share
 	Settings func(group string) *config.ShareGroup
 	Peers    wire.Caller
-	// CreateDeadLetterTopic creates a topic that accepts dead letters.
+	// CreateDeadLetterTopic creates a topic that accepts dead-letter records.
 	CreateDeadLetterTopic func(ctx context.Context, name string) error
 	Wall                  func() time.Time
 	Logger                *slog.Logger
@@ -72,7 +75,8 @@ func New(o Options) *Service {
 // Run lets the service's goroutines run until ctx ends.
 func (s *Service) Run(ctx context.Context) error { return s.tasks.Run(ctx) }
 
-// KeepLocksOnDisconnect says that the broker is stopping, so a closed connection no longer releases records.
+// KeepLocksOnDisconnect notifies the service that the broker is shutting down, so a closed
+// connection no longer releases records.
 func (s *Service) KeepLocksOnDisconnect() { s.stopping.Store(true) }
 
 func (s *Service) now() time.Duration { return time.Since(s.started) }

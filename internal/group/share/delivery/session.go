@@ -124,8 +124,9 @@ type rotation struct {
 	rotatedAt time.Duration
 }
 
-// rotationInterval is how long a partition stays first while the fetches carry acknowledgements. Those and
-// the new locks then concern the same partition, and one write of its state covers both.
+// rotationInterval is how long a partition stays first while the fetches carry acknowledgements.
+// The acknowledgements and the new locks then concern the same partition, and one write of its
+// state covers both.
 const rotationInterval = 100 * time.Millisecond
 
 func (r *rotation) next(now time.Duration, acks bool) int {
@@ -146,7 +147,7 @@ func (s *Service) endOnDisconnect(ss *session, conn context.Context) {
 	defer s.mu.Unlock()
 	if s.sessions[ss.key] == ss && ss.conn == conn {
 		s.removeLocked(ss)
-		if !s.stopping.Load() { // otherwise the member is well, and can renew its locks at the next leader
+		if !s.stopping.Load() { // otherwise the member is healthy, and can renew its locks at the next leader
 			s.tasks.Go(func(context.Context) { s.releaseRecords(ss) })
 		}
 	}

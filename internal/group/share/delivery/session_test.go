@@ -34,7 +34,7 @@ func withSessions(t *testing.T, test func(*testing.T, *sessions)) {
 	})
 }
 
-// send enters a request that names partitions. Without a fetch it is an acknowledgement.
+// send submits a request for the given partitions. Without a fetch it is an acknowledgement.
 func (s *sessions) send(member string, epoch int32, fetch *Fetch, want error, partitions ...int32) *shareCall {
 	s.t.Helper()
 	x := &shareCall{Conn: s.conn, Group: "g", Member: member, Epoch: epoch, Fetch: fetch}
@@ -80,7 +80,7 @@ func TestSessionsAreBounded(t *testing.T) {
 		for i := range many {
 			many[i] = int32(i)
 		}
-		s.send("large", OpenSession, &Fetch{}, ErrSessionSize, many...) // and it takes no place
+		s.send("large", OpenSession, &Fetch{}, ErrSessionSize, many...) // and it does not count towards the session limit
 		s.send("a", OpenSession, &Fetch{}, nil, many[1:]...)
 		s.send("a", 1, &Fetch{}, ErrSessionSize, 0)
 		s.send("b", OpenSession, &Fetch{}, nil)

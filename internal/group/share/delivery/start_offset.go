@@ -8,8 +8,9 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// FirstOffset returns where a share group would begin now, in a partition that this broker leads. It
-// leaves a search in the archive to the first fetch, because the caller must not wait.
+// FirstOffset returns the offset at which a share group would start now, in a partition that this
+// broker leads. It leaves a search in the archive to the first fetch, because the caller must not
+// wait.
 func (s *Service) FirstOffset(part *replica.Partition, group string, unseen int32) (offset int64, found bool) {
 	conf := s.o.Settings(group)
 	ends, err := part.Ends(-1)
@@ -22,8 +23,8 @@ func (s *Service) FirstOffset(part *replica.Partition, group string, unseen int3
 	return offset, err == nil
 }
 
-// firstOffset applies share.auto.offset.reset for a group that began at a time, and before the leader
-// epoch unseen (0: not known).
+// firstOffset applies share.auto.offset.reset for a group that started at the time began, and
+// before the leader epoch unseen (0 if unknown).
 func firstOffset(ctx context.Context, part *replica.Partition, ends replica.Ends, conf *config.ShareGroup,
 	began time.Time, unseen int32,
 ) (int64, error) {

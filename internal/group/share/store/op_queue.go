@@ -29,7 +29,7 @@ type opQueue struct {
 	waiting []*queuedOp
 }
 
-// queuedOp is an operation that waits in a lane.
+// queuedOp is an operation that waits in an opQueue.
 type queuedOp struct {
 	op       share.Op
 	deadline time.Time

@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// outcomes gives each error of an operation its number between brokers. Add new errors only at the
-// end.
+// outcomes lists the errors of an operation. An error's index is its code between brokers, so add
+// new errors only at the end.
 var outcomes = []error{
 	nil, ErrNotAvailable, ErrNotCoordinator, share.ErrNoState, share.ErrStateEpoch, share.ErrLeaderEpoch, share.ErrInvalidState,
 }

@@ -27,7 +27,7 @@ type shard struct {
 	mu     sync.Mutex                 // held while loading and appending
 	states map[share.Key]*share.State // nil until loaded
 	end    int64                      // of the log
-	// mustSyncEnd is the log's end after the last change that a power failure must not undo; see
+	// mustSyncEnd is the log end offset after the last change that a power loss must not undo; see
 	// mustSync.
 	mustSyncEnd int64
 }
@@ -177,7 +177,7 @@ func recordSize(k share.Key, s *share.State) int {
 	return size
 }
 
-// append writes records in as few batches as possible, and applies those that the log took.
+// append writes records in as few batches as possible, and applies those that the log accepted.
 func (sh *shard) append(records []share.StateRecord) error {
 	now := sh.store.o.Wall()
 	usual, _ := sh.part.GroupBatchBytes()

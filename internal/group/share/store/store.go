@@ -1,8 +1,9 @@
-// Package store keeps the state of share partitions in the topic __share_group_state. The leader of the partition that a
-// key hashes to applies the operations on it; Store.Do routes them there.
+// Package store is the share coordinator: it stores the state of share partitions in the topic
+// __share_group_state. The leader of the partition that a key hashes to applies the operations on
+// that key, and Store.Do routes them there.
 //
-// Every change is written as one of Kafka's snapshot records, so the topic is compacted and needs no pruning. Kafka's
-// update records are read after an import.
+// Every change is written as one of Kafka's snapshot records, so the topic is compacted and needs
+// no pruning. Kafka's update records are read after an import.
 package store
 
 import (
@@ -31,7 +32,7 @@ var (
 	ErrNotAvailable   = errors.New("the state of the share partition is not available")
 )
 
-// Options is what a Store is built from.
+// Options configures a Store.
 type Options struct {
 	BrokerID metadata.BrokerID
 	Set      *replica.Set
@@ -48,7 +49,7 @@ type Options struct {
 // leaders.
 type Store struct {
 	o    Options
-	ctx  context.Context // ends with Run: loads and batches outlive the caller that began them
+	ctx  context.Context // ends with Run, because loads and writes continue after their caller has left
 	stop context.CancelFunc
 
 	mu     sync.Mutex

@@ -144,7 +144,7 @@ func TestOnlyUnrepeatableChangesWaitForDiskSync(t *testing.T) {
 			op(share.OpEnsure, "g", share.NoStartOffset), op(share.OpWrite, "g", 3), op(share.OpInitialize, "g", 1),
 		} {
 			r.do(change, ErrNotAvailable)
-			r.do(op(share.OpRead, "g", 0), ErrNotAvailable) // it would show what a power cut can undo
+			r.do(op(share.OpRead, "g", 0), ErrNotAvailable) // it would expose a change that a power loss can undo
 			l, _ := r.dirs.Get(files.TopicPartition{Topic: Topic})
 			r.is(l.Sync(), nil)
 			r.do(op(share.OpRead, "g", 0), nil)

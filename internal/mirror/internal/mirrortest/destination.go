@@ -42,8 +42,9 @@ func SetParallelism() {
 	_ = flag.Set("test.parallel", "6") // the flag exists in every test binary
 }
 
-// Destination is the cluster that gets the copy: one broker's metadata log, partitions, group
-// coordinator and mirror fetchers, all real and all in memory. It has no listener.
+// Destination is the cluster that receives the mirrored data: one broker's metadata log,
+// partitions, group coordinator and mirror fetchers, all real and all in memory. It has no
+// listener.
 type Destination struct {
 	Config   *config.Broker
 	Logger   *slog.Logger
@@ -192,7 +193,8 @@ func (d *Destination) Progress(topic string, index int32) mirror.Progress {
 	return mirror.Progress{}
 }
 
-// AwaitCopied waits until a partition's copy is verified, has no problem, and ends at an offset.
+// AwaitCopied waits until a mirror partition is verified, has no problem, and ends at the given
+// offset.
 func (d *Destination) AwaitCopied(topic string, index int32, end int64) {
 	d.t.Helper()
 	testkit.Eventually(d.t, "the copy of "+topic+" to catch up", func() bool {
@@ -222,5 +224,5 @@ func (d *Destination) Offset(id, topic string) int64 {
 	return offset
 }
 
-// CutoffWithoutDowntime is the Cutoff of a cluster that has always run.
+// CutoffWithoutDowntime implements the Cutoff option for a cluster that has never been down.
 func CutoffWithoutDowntime(term time.Duration) time.Time { return time.Now().Add(-term) }

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// versions has the requests that a Source answers, with the highest version of each.
+// versions has the requests that a Source supports, with the highest version of each.
 var versions = map[kmsg.Key]int16{
 	kmsg.ApiVersions: 4, kmsg.Metadata: 12, kmsg.Fetch: 13, kmsg.ListOffsets: 8, kmsg.OffsetForLeaderEpoch: 4,
 	kmsg.DescribeConfigs: 4, kmsg.AlterConfigs: 2, kmsg.IncrementalAlterConfigs: 1, kmsg.DescribeLogDirs: 4,
@@ -53,7 +53,7 @@ func (s *Source) handle(broker int32, req kmsg.Request, resp kmsg.Response) {
 		st.describeGroups(req.(*kmsg.DescribeGroupsRequest), r)
 	case *kmsg.OffsetFetchResponse:
 		st.groupOffsets(req.(*kmsg.OffsetFetchRequest), r)
-	case *kmsg.DescribeShareGroupOffsetsResponse: // the state has no share groups, so a Intercept answers
+	case *kmsg.DescribeShareGroupOffsetsResponse: // the state has no share groups, so the test uses Intercept
 	case *kmsg.DescribeACLsResponse:
 		r.Resources = slices.Clone(st.ACLs)
 	case *kmsg.DescribeClientQuotasResponse:

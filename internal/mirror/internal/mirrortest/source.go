@@ -1,5 +1,6 @@
-// Package mirrortest has the two sides of a mirror for the tests of the packages under internal/mirror: a
-// scripted Source, and a Destination with just the parts of a broker that a mirror needs.
+// Package mirrortest provides both sides of a mirror for the tests of package mirror's subpackages:
+// Source, a fake Kafka cluster that a test controls, and Destination, which has only the parts of a
+// broker that a mirror needs.
 package mirrortest
 
 import (
@@ -20,9 +21,10 @@ import (
 // emptyFetchDelay is how long the source holds a fetch that finds no records.
 const emptyFetchDelay = 10 * time.Millisecond
 
-// Source is a fake Kafka cluster of two brokers, 0 and 1, on loopback. It answers from a State that
-// the test edits, so the test can do at any moment what a real cluster does only by accident: lose
-// records, keep a deposed leader, or refuse one request. Broker 0 coordinates all groups.
+// Source is a fake Kafka cluster of two brokers, 0 and 1, on loopback. It builds its responses from
+// a State that the test edits, so the test can trigger at any moment what a real cluster does only
+// by accident: lose records, keep a deposed leader, or reject one request. Broker 0 coordinates all
+// groups.
 type Source struct {
 	t         testing.TB
 	listeners [2]net.Listener
@@ -70,7 +72,7 @@ func (s *Source) ChangeAddress(broker int32) {
 // Address is the source's bootstrap.servers.
 func (s *Source) Address() string { return s.listeners[0].Addr().String() }
 
-// WithState lets f read or change the state. No request is answered meanwhile.
+// WithState lets f read or change the state. No request is served in the meantime.
 func (s *Source) WithState(f func(*State)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -101,7 +103,7 @@ func (s *Source) SetDown(down bool) {
 }
 
 // Intercept lets edit change every response of type R before it is sent, until undo is called. It
-// replaces an earlier script for that type.
+// replaces an earlier interceptor for that type.
 func Intercept[R kmsg.Response](s *Source, edit func(broker int32, resp R)) (undo func()) {
 	var none R
 	key := kmsg.Key(none.Key())
@@ -109,7 +111,7 @@ func Intercept[R kmsg.Response](s *Source, edit func(broker int32, resp R)) (und
 	return func() { s.WithState(func(*State) { delete(s.interceptors, key) }) }
 }
 
-// Requests returns the requests of type R that the source has answered, oldest first.
+// Requests returns the requests of type R that the source has served, oldest first.
 func Requests[R kmsg.Request](s *Source) (found []R) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -121,8 +123,8 @@ func Requests[R kmsg.Request](s *Source) (found []R) {
 	return found
 }
 
-// AwaitRequests waits until the source has answered n more requests of type R, and returns them.
-// A client that sends the second one has handled the response to the first.
+// AwaitRequests waits until the source has served n more requests of type R, and returns them. A
+// client that sends the second one has handled the response to the first.
 func AwaitRequests[R kmsg.Request](s *Source, n int) []R {
 	s.t.Helper()
 	before := len(Requests[R](s))

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// State is everything that a Source answers from.
+// State is the data from which a Source builds its responses.
 type State struct {
 	ClusterID string
 	Versions  map[kmsg.Key]int16 // the highest version of each request; set it before the first one
@@ -38,14 +38,14 @@ type Partition struct {
 	Start, End    int64
 	Batches       []batch.Batch
 	Unstable      int64       // how many offsets at the end belong to an open transaction
-	Err           *kerr.Error // the answer to every fetch and every request for offsets
+	Err           *kerr.Error // returned for every fetch and every request for offsets
 }
 
 // Group is a classic consumer group of the source.
 type Group struct {
 	Offsets      map[string]int64 // in partition 0, by topic
 	Subscription []string         // what its one member subscribes to; nil: the group is empty
-	Err          *kerr.Error      // the answer to OffsetFetch
+	Err          *kerr.Error      // returned for OffsetFetch
 }
 
 // AddTopic creates or replaces a topic, with a new id. Partition n is led by broker n%2.
@@ -96,7 +96,8 @@ func (p *Partition) endOfEpoch(epoch int32) (found int32, end int64) {
 
 func (t *Topic) denies(op kmsg.ACLOperation) bool { return slices.Contains(t.Denied, op) }
 
-// leaderPartition returns a partition for a request that only its leader may answer, or else an error code.
+// leaderPartition returns a partition for a request that only its leader may serve, or else an
+// error code.
 func (st *State) leaderPartition(broker int32, topic string, index, currentEpoch int32) (*Partition, int16) {
 	t := st.Topics[topic]
 	if t == nil || int(index) >= len(t.Partitions) {

@@ -9,12 +9,13 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Partition is what Kafka's controller knew about a partition. The numbers are broker ids.
+// Partition is the state of a partition in Kafka's controller. Replicas, ISR and ELR hold broker
+// ids.
 type Partition struct {
 	Replicas, ISR, ELR []int32
 	LeaderEpoch        int32
 
-	leftISRAt map[int32]int64 // by broker: the batch that took it out of the ISR
+	leftISRAt map[int32]int64 // by broker: offset of the batch that removed it from the ISR
 }
 
 // InSync reports whether a broker's replica had every committed record when the broker stopped. A

@@ -67,7 +67,7 @@ func Read(fsys vfs.FS, dir string) (*State, error) {
 
 type replay struct {
 	state *State
-	next  int64 // the first offset of the log that the state lacks
+	next  int64 // the first offset that has not been applied
 }
 
 func (r *replay) applySnapshot(fsys vfs.FS, path string) error {

@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// State is the part of Kafka's metadata that Karst takes over.
+// State is the part of Kafka's metadata that Karst imports.
 type State struct {
 	// Records holds ACLs, delegation tokens, users and quotas. The key is how Kafka identifies
 	// each: an ACL's id, a token's id, a userKey, or a quota without its value.
@@ -30,8 +30,8 @@ type State struct {
 	NextProducerID int64
 	// End is the offset after the last record.
 	End int64
-	// LastWritten is the time of the last batch in ms since 1970, or 0. It says when Kafka last ran,
-	// because even an idle controller writes twice a second (KIP-835).
+	// LastWritten is the time of the last batch in Unix milliseconds, or 0. It shows when Kafka
+	// last ran, because even an idle controller writes twice a second (KIP-835).
 	LastWritten int64
 	// UnknownTypes are the record types that Apache Kafka 4.4 does not have. They were skipped.
 	UnknownTypes []uint32

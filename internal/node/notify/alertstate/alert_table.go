@@ -15,70 +15,79 @@ import (
 
 // These are multiples of Options.Delay, and so by default minutes.
 const (
-	lingerFactor      = 2  // how long an effect may outlast a cause that has been told
+	lingerFactor      = 2  // how long an effect may outlast a cause whose alert has fired
 	catchUpFactor     = 5  // how long replicas may take to catch up after their broker is back
-	flapFactor        = 5  // the time that a finding which never lasts must add up to
-	recoveryFactor    = 10 // how long an incident must be milder before a relapse is news
-	maxAbsenceFactor  = 11 // the most for entry.Doubt
-	resolveHoldFactor = 30 // how long a finding that keeps returning must be gone before its end is told
-	forgetFactor      = 60 // how long a finding must be gone before its returns are counted anew
+	flapFactor        = 5  // the total time after which a flapping finding fires
+	recoveryFactor    = 10 // how long an incident must be less severe before a relapse fires again
+	maxAbsenceFactor  = 11 // the longest absence that is tolerated in an intermittent finding
+	resolveHoldFactor = 30 // how long a flapping finding must be absent before its alert resolves
+	forgetFactor      = 60 // how long a finding must be absent before its entry is dropped
 )
 
 const (
-	// A finding's absence takes back its presence, at 1/forgiveness of the rate.
+	// While a finding is absent, entry.Flapped decreases at 1/flapDecay of the rate at which it
+	// grew.
 	flapDecay = 10
-	// flapThreshold is the telling from which resolveHoldFactor applies.
+	// flapThreshold is the number of times that an alert must have fired before resolveHoldFactor
+	// applies.
 	flapThreshold = 3
-	// maxSimilar bounds the entries with one id and severity. One more entry stands for the others.
+	// maxSimilar bounds the entries with the same id and severity. One additional entry summarizes
+	// the rest.
 	maxSimilar   = 100
 	overflowKind = "too many to list"
-	// maxEntries is the number of entries from which past findings are no longer remembered.
+	// maxEntries is the number of entries above which those of past findings are dropped early.
 	maxEntries = 2000
 	// maxText bounds each stored text of a finding, in bytes.
 	maxText = 1000
 )
 
-// alertTable is what the controller knows about findings and messages. All brokers have a copy.
+// alertTable is the controller's record of findings and pending messages. Every broker has a copy.
+// Its field names, and those of entry, are the JSON keys of the stored state.
 type alertTable struct {
-	// Keeper and Revision order the copies.
+	// Keeper is the ballot of the controller that last changed the table. Together with Revision,
+	// it determines which of two copies is newer.
 	Keeper   ballot
 	Revision uint64
 
 	Entries []*entry
 	Outbox  []Message // oldest first
-	Outages []string  // the ids of the last outages that were entered, oldest first
+	Outages []string  // the ids of the most recently recorded outages, oldest first
 
-	Incarnations map[int32]string // of the brokers, at the last examination
+	Incarnations map[int32]string // of the brokers, at the last health check
 	Restarted    *int32           // the broker whose incarnation changed last
 }
 
-// entry follows one incident. Its timers are sums of durations that controllers have measured, and
+// entry tracks one incident. Its timers are sums of durations that controllers have measured, and
 // not points in time, because the next controller's clock may differ.
 type entry struct {
 	Key     string
-	Finding health.Finding // the gravest, as last seen
-	Others  []string       // the subjects of the findings that are as grave
-	// Episode names the present appearance in the history. It is empty while the finding is gone.
+	Finding health.Finding // the most severe one, as last seen
+	Others  []string       // the subjects of the equally severe findings
+	// Episode identifies the current occurrence in the event history. It is empty while the finding
+	// is absent.
 	Episode string
-	Since   time.Time // the beginning of the last appearance; only for display
+	Since   time.Time // start of the last occurrence; only for display
 
-	Lasted  time.Duration // present without a break, and without a cause
-	Flapped time.Duration // present without a cause, less what its absences have taken back
+	Lasted  time.Duration // time continuously present, and not explained by another finding
+	Flapped time.Duration // like Lasted, but an absence only decays it
 	Gone    time.Duration
-	// Doubt is how much longer the finding may be missing without having ended. A broker that has
-	// restarted, or leads anew, learns of rare refusals only when the next ones come.
+	// Doubt is how much longer the finding may be absent without counting as ended. A broker that
+	// has restarted or has just become a leader learns of rare rejected requests only when the next
+	// ones arrive.
 	Doubt time.Duration
-	// Excused says that this appearance has had a cause, or has seen a broker restart. Covered says
-	// that the cause has been told.
+	// Excused indicates that this occurrence was at some point explained by another finding or by a
+	// broker restart. Covered indicates that the alert for its cause has fired.
 	Excused, Covered bool
 
-	Due      health.Severity // its beginning waits for a message, even if it is gone by now
-	Told     health.Severity // empty again once its end has been told
+	Due      health.Severity // the severity of an alert that is waiting to fire, even if the finding is gone
+	Told     health.Severity // the severity of the fired alert; empty again once it has resolved
 	Tellings int
-	// Named has the findings of its beginnings. Its end repeats them, so that a receiver can pair both.
+	// Named holds the findings of the messages that fired the alert. The resolving message repeats
+	// them, so that the webhook can pair the two.
 	Named []Finding
 
-	// These are the highest health.Finding.Urgency that the history and the receiver have got.
+	// These are the highest health.Finding.Urgency recorded in the event history and sent to the
+	// webhook.
 	RecordedGravity, ToldGravity int
 	Milder                       time.Duration // how long it has been below those
 }
@@ -87,9 +96,9 @@ func (e *entry) isPresent() bool    { return e.Episode != "" }
 func (e *entry) isAlerting() bool   { return e.Due != "" || e.Told != "" }
 func (e *entry) isActionable() bool { return e.isPresent() && e.Finding.NeedsAttention() }
 
-// Change is the beginning or the end of a finding, for the history.
+// Change is the start or the end of a finding, for the event history.
 type Change struct {
-	Episode   string // the same for a beginning and its end
+	Episode   string // the same in both changes of one occurrence
 	Ended     bool
 	At, Since time.Time
 	Finding   health.Finding
@@ -107,12 +116,13 @@ func (b *alertTable) entry(key string) *entry {
 	return nil
 }
 
-// failedCheckFinding is the finding that stands for an examination without a result.
+// failedCheckFinding returns the finding that represents a health check without a result.
 func failedCheckFinding(why string) health.Finding {
 	return health.DataGap{What: "the cluster", Why: "the controller cannot run the health checks: " + why}.Finding()
 }
 
-// observe enters an examination that was made a time step after the one before.
+// observe updates the alert table with the result of a health check. step is the time since the
+// previous one.
 func (l *Tracker) observe(now time.Time, step time.Duration, r health.Result) {
 	b := &l.state.Book
 	found := slices.DeleteFunc(slices.Clone(r.Findings), health.Finding.IsDenial)
@@ -125,7 +135,7 @@ func (l *Tracker) observe(now time.Time, step time.Duration, r health.Result) {
 	failed := keyOf(failedCheckFinding(""))
 	for _, e := range b.Entries {
 		if all := present[e.Key]; len(all) > 0 && all[0].Severity == health.Info && e.isActionable() && !r.WasChecked(e.Finding) {
-			delete(present, e.Key) // its check knows too little to warn
+			delete(present, e.Key) // the check had too little information to warn
 		}
 		switch _, isPresent := present[e.Key]; {
 		case isPresent:
@@ -137,12 +147,12 @@ func (l *Tracker) observe(now time.Time, step time.Duration, r health.Result) {
 			l.end(now, e)
 		}
 	}
-	for _, e := range b.Entries { // after the ends, because a finding may outlast one of them
+	for _, e := range b.Entries { // after the ends, because an effect may outlast a cause that has just ended
 		if all, isPresent := present[e.Key]; isPresent {
 			l.markPresent(now, step, e, all)
 		}
 		if e.Finding.ID == "broker-down" && slices.Contains(restarted, e.Finding.Subject) {
-			e.Lasted = 0 // it was up between two examinations
+			e.Lasted = 0 // it was up between two health checks
 		}
 		if isRolling && followsRestarts(e.Finding) {
 			e.Lasted, e.Flapped, e.Excused = 0, 0, true
@@ -158,7 +168,8 @@ func (l *Tracker) observe(now time.Time, step time.Duration, r health.Result) {
 	})
 }
 
-// assignEntries gives the findings entries, within maxSimilar, and returns them by key, the gravest first.
+// assignEntries creates entries for the findings, up to maxSimilar of a kind. It returns the
+// findings by key, the most severe first.
 func (b *alertTable) assignEntries(found []health.Finding) map[string][]health.Finding {
 	kindOf := func(f health.Finding) string { return f.ID + " " + f.Label() }
 	known, counted, alike := map[string]bool{}, map[string]bool{}, map[string]int{}
@@ -195,7 +206,8 @@ func (b *alertTable) assignEntries(found []health.Finding) map[string][]health.F
 	return present
 }
 
-// mostSevereFirst orders the findings of an incident. Those that nobody is told of hide no other.
+// mostSevereFirst orders the findings of an incident. Findings that fire no alert of their own come
+// last, so that they hide none that does.
 func mostSevereFirst(a, b health.Finding) int {
 	class := func(f health.Finding) int {
 		switch {
@@ -209,8 +221,8 @@ func mostSevereFirst(a, b health.Finding) int {
 	return cmp.Or(class(a)-class(b), b.Urgency()-a.Urgency())
 }
 
-// upgradeEntries completes the entries that release 0.6.0 has written, which has one for each id and subject.
-// Otherwise an upgrade would end what is open, and tell it anew.
+// upgradeEntries converts the entries that release 0.6.0 stored, which has one for each id and
+// subject. Otherwise an upgrade would resolve the open alerts and fire them again.
 func (b *alertTable) upgradeEntries(found []health.Finding) {
 	for _, e := range slices.Clone(b.Entries) {
 		if e.RecordedGravity > 0 {
@@ -234,9 +246,9 @@ func (b *alertTable) upgradeEntries(found []health.Finding) {
 	}
 }
 
-// noteRestarts returns the subjects of the brokers that have started since the last examination,
-// which often misses the seconds in which they are down. It is no rolling restart if the same broker
-// starts again and again.
+// noteRestarts returns the subjects of the brokers that have restarted since the last health check.
+// Health checks often miss the seconds in which a broker is down. Repeated restarts of the same
+// broker do not count as a rolling restart.
 func (l *Tracker) noteRestarts() (restarted []string, isRolling bool) {
 	b, now := &l.state.Book, l.view.Incarnations
 	for _, id := range slices.Sorted(maps.Keys(now)) {
@@ -247,13 +259,13 @@ func (l *Tracker) noteRestarts() (restarted []string, isRolling bool) {
 	}
 	if !maps.Equal(b.Incarnations, now) {
 		b.Incarnations = maps.Clone(now)
-		l.bumpRevision() // also gives the book to a broker with a new disk
+		l.bumpRevision() // also sends the table to a broker with a new disk
 	}
 	return restarted, isRolling
 }
 
-// followsRestarts reports whether each restart of any broker may show a finding anew, so that it
-// seems to last for a whole rolling restart.
+// followsRestarts reports whether any broker's restart can cause a finding, which then appears to
+// last for a whole rolling restart.
 func followsRestarts(f health.Finding) bool {
 	return slices.Contains([]string{
 		"under-replicated", "under-min-isr", "leaderless", "voters-missing", "rack-holds-quorum", "too-few-brokers",
@@ -264,17 +276,18 @@ func followsRestarts(f health.Finding) bool {
 func (l *Tracker) markPresent(now time.Time, step time.Duration, e *entry, all []health.Finding) {
 	f, warned, before := all[0], e.isActionable(), e.Lasted
 	if warned && f.Accepted && e.Finding.Severity == health.Warning && slices.ContainsFunc(all, e.hasSubject) {
-		e.Due, e.Told, e.Named, e.ToldGravity = "", "", nil, 0 // it has been accepted, which is no end
+		e.Due, e.Told, e.Named, e.ToldGravity = "", "", nil, 0 // it was silenced, which is not a resolution
 		l.bumpRevision()
 	}
-	if e.isPresent() && e.Finding.Severity != health.Info && f.Severity == health.Info { // the trouble is over
+	if e.isPresent() && e.Finding.Severity != health.Info && f.Severity == health.Info { // the problem is over
 		l.end(now, e)
-		now, f.For = now.Add(time.Millisecond), 0 // so that the history's last word is not that end
+		now, f.For = now.Add(time.Millisecond), 0 // so that the end is not the last event in the history
 	} else if e.isPresent() && e.Finding.Severity == health.Info && f.Severity != health.Info {
-		e.Since = now // the trouble begins only now
+		e.Since = now // the problem begins only now
 	} else if !e.isPresent() {
 		e.Excused, e.Doubt = false, 0
-		// Nobody examines without a quorum, so its effects may first be seen when it is back.
+		// No health checks run without a quorum, so the effects of a quorum loss may first be seen
+		// after it has ended.
 		e.Covered = slices.ContainsFunc(l.state.Book.Entries, func(past *entry) bool {
 			return past.Told != "" && !past.isPresent() && past.Gone < l.o.Delay && f.MayBeCausedBy(past.Finding)
 		})
@@ -315,8 +328,9 @@ func otherSubjects(all []health.Finding) (others []string) {
 	return slices.Compact(others)
 }
 
-// trackSeverity gives the history a further beginning when an incident gets worse. It forgets the
-// worst after a while, so that a disk which stays well filled is told each time that it runs full.
+// trackSeverity records another start in the event history when an incident gets worse. It forgets
+// the peak severity after a while, so that a disk which stays nearly full fires an alert each time
+// that it fills up.
 func (l *Tracker) trackSeverity(now time.Time, step time.Duration, e *entry) {
 	switch g := e.Finding.Urgency(); {
 	case g > e.RecordedGravity:
@@ -333,10 +347,10 @@ func (l *Tracker) trackSeverity(now time.Time, step time.Duration, e *entry) {
 	}
 }
 
-// withOtherSubjects returns the entry's finding, with the other subjects in its evidence.
+// withOtherSubjects returns the entry's finding, with the other subjects appended to its evidence.
 func (e *entry) withOtherSubjects() health.Finding {
 	f := e.Finding
-	if len(e.Others) > 0 && f.Mirror == "" { // those of a mirror name topics, which a reader may not see
+	if len(e.Others) > 0 && f.Mirror == "" { // a mirror's subjects name topics, which a user may not be allowed to see
 		f.Evidence += "; also affected: " + strings.Join(e.Others, ", ")
 	}
 	return f
@@ -357,14 +371,14 @@ func (l *Tracker) begin(now time.Time, e *entry) {
 func (l *Tracker) end(now time.Time, e *entry) {
 	l.o.Record(Change{Episode: e.Episode, Ended: true, At: now, Since: e.Since, Finding: e.Finding})
 	e.Episode = ""
-	if !l.o.HasWebhook { // or an address that is set later would get old news
+	if !l.o.HasWebhook { // or a webhook that is configured later would get stale alerts
 		e.Due = ""
 	}
 	l.bumpRevision()
 }
 
-// markDue decides which of the present findings are to be told: first the causes, and then those
-// effects whose causes nobody hears of.
+// markDue decides which of the present findings must fire an alert: first the causes, and then the
+// effects whose causes have fired none.
 func (l *Tracker) markDue(present map[string][]health.Finding) {
 	var alerted []health.Finding
 	for _, effects := range []bool{false, true} {
@@ -394,7 +408,7 @@ func (l *Tracker) hasLasted(e *entry) bool {
 	f, after := e.Finding, l.o.Delay
 	seen, known := after, after
 	if e.Excused {
-		known += after / 2 // its cause gets the time to be told instead
+		known += after / 2 // gives its cause time to fire instead
 	}
 	if e.Excused && f.Severity == health.Warning && followsRestarts(f) {
 		seen *= catchUpFactor
@@ -407,7 +421,7 @@ func (l *Tracker) hasLasted(e *entry) bool {
 		f.Cause == "" && (e.Lasted >= seen || e.Flapped >= flapFactor*after)
 }
 
-// resolveAfter is how long a finding must be gone before its end is told.
+// resolveAfter returns how long a finding must be absent before its alert resolves.
 func (l *Tracker) resolveAfter(e *entry) time.Duration {
 	if e.Tellings >= flapThreshold {
 		return resolveHoldFactor * l.o.Delay

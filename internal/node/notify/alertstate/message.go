@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/ops/health"
 )
 
-// Event says why a message is sent.
+// Event is the reason why a message is sent.
 type Event string
 
 // The events.
@@ -23,7 +23,7 @@ const (
 )
 
 const (
-	// maxMessage bounds a text, in bytes. Some chats refuse 2,000 characters.
+	// maxMessage bounds a message's text, in bytes. Some chat services reject 2,000 characters.
 	maxMessage = 1950
 	// These bound the parts of a text.
 	maxName, maxLine, maxEvidence = 80, 250, 650
@@ -31,7 +31,7 @@ const (
 	maxDetailed = 20
 )
 
-// Message is the JSON that a receiver gets.
+// Message is the JSON body that the webhook gets.
 type Message struct {
 	ID        string    `json:"id"`
 	Text      string    `json:"text"`
@@ -54,7 +54,7 @@ type Finding struct {
 	Since    time.Time       `json:"since"`
 	Evidence string          `json:"evidence,omitempty"`
 	Fix      string          `json:"fix,omitempty"`
-	// Incident is the same in the beginnings and the end of one trouble.
+	// Incident is the same in the messages that fire and resolve one alert.
 	Incident string `json:"incident,omitempty"`
 }
 
@@ -73,7 +73,7 @@ func (l *Tracker) newMessage(now time.Time, event Event) Message {
 	}
 }
 
-// quoted writes a name outside the code block.
+// quoted formats a name for use outside the message's code block.
 func quoted(name string) string {
 	return "`" + clip(sanitize(strings.ReplaceAll(name, "`", "'")), maxName) + "`"
 }
@@ -91,14 +91,14 @@ func (l *Tracker) TestMessage(now time.Time) Message {
 	return m
 }
 
-// HeartbeatMessage returns the message for the heartbeat's address.
+// HeartbeatMessage returns the message for the heartbeat URL.
 func (l *Tracker) HeartbeatMessage(now time.Time) Message {
 	m := l.newMessage(now, Heartbeat)
 	m.Text = m.heading() + fmt.Sprintf("broker %d is the controller, and has run the health checks.", l.o.Broker)
 	return m
 }
 
-// messageFindings returns the entry's present findings for a message, without their details.
+// messageFindings returns the entry's current findings for a message, without their details.
 func (e *entry) messageFindings() (all []Finding) {
 	f := e.Finding
 	for _, subject := range append([]string{f.Subject}, e.Others...) {
@@ -111,7 +111,7 @@ func (e *entry) messageFindings() (all []Finding) {
 	return all
 }
 
-// recordFired remembers what a beginning has said.
+// recordFired records the severity and the findings with which the alert has fired.
 func (e *entry) recordFired() {
 	e.ToldGravity = e.Finding.Urgency()
 	for _, f := range e.messageFindings() {
@@ -120,7 +120,7 @@ func (e *entry) recordFired() {
 	}
 }
 
-// message tells the beginnings or the ends of incidents.
+// message builds the message that fires or resolves the alerts of the given entries.
 func (l *Tracker) message(now time.Time, event Event, entries []*entry, effects []string) Message {
 	m := l.newMessage(now, event)
 	m.Effects = effects
@@ -156,15 +156,15 @@ func (m Message) minimal() Message {
 	return m
 }
 
-// lookalikes replaces what some chats obey even in a code block: mentions, links, entities and the
-// block's end. Escapes would not do, because each chat has its own. No replacement means anything
-// to a shell, so a name in a command stays one word.
+// lookalikes replaces what some chat services interpret even in a code block: mentions, links,
+// entities and the end of the block. Escaping would not work, because each service has its own
+// rules. No replacement is special to a shell, so a name in a command stays one word.
 var lookalikes = strings.NewReplacer(
 	"@", "＠", "<", "‹", ">", "›", "&", "＆", "``", "ˋˋ", "://", ":∕∕", "](", "]（",
 )
 
-// sanitize makes one line of a text, in which a chat finds nothing to act on. It is applied to whole
-// texts, since a finding does not say which of its words a user has chosen.
+// sanitize turns a text into one line without any markup that a chat service would interpret. It is
+// applied to whole texts, because a finding does not mark which of its words a user has chosen.
 func sanitize(text string) string {
 	return lookalikes.Replace(strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {
@@ -183,7 +183,7 @@ func clip(text string, limit int) string {
 
 func clipFinding(f health.Finding) health.Finding {
 	f.Subject, f.Evidence = clip(f.Subject, maxText), clip(f.Evidence, maxText)
-	if len(f.Fix) > maxText { // half a command may do something else
+	if len(f.Fix) > maxText { // a truncated command may do something else
 		f.Fix = "run `kctl doctor` to see the fix"
 	}
 	return f

@@ -8,10 +8,10 @@ import (
 	"github.com/karstlog/karst/internal/ops/health"
 )
 
-// Without a controller nobody keeps the book. The brokers that still reach each other then let one
-// of them speak: the first that has the address. It notes an outage beside the book, and shares it
-// before it sends the message. The next controller enters the outage into the book, where it ends
-// like any other finding.
+// Without a controller, no broker owns the alert table. The brokers that still reach each other
+// then let one of them report the outage: the one with the lowest id among those that have a
+// webhook. It records the outage outside the table, and shares it before it sends the message. The
+// next controller moves the outage into the table, where it resolves like any other finding.
 
 const (
 	// minOutage is longer than an election takes.
@@ -19,8 +19,8 @@ const (
 	pollInterval = 2 * time.Second
 )
 
-// outage is a time without a controller. It never changes: one with a message, and another ID,
-// replaces it when it has lasted.
+// outage is a period without a controller. It is immutable: once it has lasted long enough to fire,
+// it is replaced by one with a message and another ID.
 type outage struct {
 	ID      string
 	Entry   entry
@@ -34,11 +34,12 @@ func (o *outage) messages() []Message {
 	return []Message{*o.Message}
 }
 
-// isOpen reports whether no controller is known to have entered an outage.
+// isOpen reports whether no controller is known to have recorded an outage in the alert table.
 func (s *state) isOpen(o *outage) bool { return o != nil && !slices.Contains(s.Book.Outages, o.ID) }
 
-// mergeOutage keeps the outage that is open, or else was entered last, since the book forgets old
-// ones. Two open ones are the same incident as two groups of brokers saw it.
+// mergeOutage keeps the outage that is open, or else the one that was recorded last, because the
+// alert table forgets old ones. Two open outages are the same incident, as two groups of brokers
+// saw it.
 func (s *state) mergeOutage(other *outage) {
 	rank := func(o *outage) int {
 		if s.isOpen(o) {
@@ -51,8 +52,8 @@ func (s *state) mergeOutage(other *outage) {
 	}
 }
 
-// watchController reports whether to ask the other brokers now: to learn whether they have a
-// controller, or to bring an outage to it.
+// watchController reports whether to poll the other brokers now: to learn whether they have a
+// controller, or to pass an outage on to the controller.
 func (l *Tracker) watchController(now time.Time) (polls bool) {
 	if l.view.HasController || !l.view.Ready {
 		l.lostSince, polls = time.Time{}, l.view.Ready && l.state.isOpen(l.state.Outage)
@@ -67,11 +68,11 @@ func (l *Tracker) watchController(now time.Time) (polls bool) {
 	return true
 }
 
-// reportsOutage reports whether this broker speaks for a cluster without a controller, and if so
-// notes the outage.
+// reportsOutage reports whether this broker is the one that sends alerts for a cluster without a
+// controller, and if so records the outage.
 func (l *Tracker) reportsOutage(now time.Time, responses []Status) bool {
 	if slices.ContainsFunc(responses, func(a Status) bool { return a.HasController }) {
-		l.lostSince = time.Time{} // this broker alone is cut off, which that controller tells
+		l.lostSince = time.Time{} // only this broker is cut off, which that controller reports
 	}
 	hasPriority := func(a Status) bool {
 		if a.HasWebhook != l.o.HasWebhook {
@@ -101,15 +102,16 @@ func (l *Tracker) reportsOutage(now time.Time, responses []Status) bool {
 	return true
 }
 
-// isDeliveredAsFiring reports whether the last that the receiver has heard of a finding is its beginning.
+// isDeliveredAsFiring reports whether the last message that the webhook received about an entry
+// fired its alert.
 func (s *state) isDeliveredAsFiring(e *entry) bool {
 	return e != nil && e.Told != "" && !slices.ContainsFunc(s.Book.Outbox, func(m Message) bool {
 		return !s.isDelivered(m) && m.hasFinding(e.Finding.ID)
 	})
 }
 
-// recordOutage enters the open outage into the book. The next examination ends it, so that one
-// message tells this end and the return of the brokers.
+// recordOutage moves the open outage into the alert table. The next health check ends it, so that
+// one message reports both its end and the return of the brokers.
 func (l *Tracker) recordOutage(now time.Time) {
 	b, o := &l.state.Book, l.state.Outage
 	if !l.state.isOpen(o) {

@@ -7,33 +7,34 @@ import (
 )
 
 const (
-	// maxOutbox bounds the messages that wait. Further news stays in the entries, and is merged
+	// maxOutbox bounds the pending messages. Further changes stay in the entries, and are merged
 	// into one message when there is room.
 	maxOutbox = 8
-	// messagesPerDelay is how many messages may be written within Options.Delay.
+	// messagesPerDelay is how many messages may be composed within Options.Delay.
 	messagesPerDelay = 3
-	// A message lets later ones pass after yieldAfter refusals. If the receiver takes those, and
-	// refuses this one dropAfter more times, it is cut to its bare facts, and the next time dropped.
+	// After yieldAfter rejections, a message lets later ones go first. If the webhook accepts
+	// those, and rejects this one dropAfter more times, it is reduced to its minimal form. If that
+	// happens again, it is dropped.
 	yieldAfter, dropAfter = 3, 5
 )
 
-// Outcome is how an attempt to deliver has ended.
+// Outcome is the result of a delivery attempt.
 type Outcome int
 
 // The outcomes.
 const (
 	Delivered Outcome = iota
-	Failed            // the receiver is down or busy
-	Rejected          // it has answered with an error that may be due to this message
+	Failed            // the webhook is down or busy
+	Rejected          // the webhook returned an error that may be due to this message
 )
 
-// Delivery is one attempt.
+// Delivery is one attempt to send a message to the webhook.
 type Delivery struct {
 	Message    Message
 	Rejections int // of this message so far
 }
 
-// sender is what a broker remembers of its own attempts.
+// sender is the state of this broker's own delivery attempts.
 type sender struct {
 	sending            string // a message's id
 	failures           int    // in a row
@@ -49,14 +50,15 @@ type rejections struct {
 
 func (s *state) isDelivered(m Message) bool { return slices.Contains(s.Delivered, m.ID) }
 
-// compose writes one message with all beginnings that are due, or else one with all such ends.
+// compose adds one message to the outbox, with all alerts that are due to fire, or else with all
+// that are due to resolve.
 func (l *Tracker) compose(now time.Time) {
 	b := &l.state.Book
 	if !l.o.HasWebhook || len(b.Outbox) >= maxOutbox || now.Before(l.sender.nextWrite) {
 		return
 	}
 	var began, ended []*entry
-	var overdue bool // beginnings must not keep ends waiting for ever
+	var overdue bool // firing alerts must not starve resolving ones
 	for _, e := range b.Entries {
 		if e.Due != "" {
 			began = append(began, e)
@@ -86,7 +88,7 @@ func (l *Tracker) compose(now time.Time) {
 	l.bumpRevision()
 }
 
-// effectsOf lists the ids of the findings that follow from some causes.
+// effectsOf lists the ids of the findings that are effects of the given causes.
 func (b *alertTable) effectsOf(causes []*entry) (ids []string) {
 	for _, e := range b.Entries {
 		follows := func(cause *entry) bool { return e.Finding.IsCausedBy(cause.Finding) }
@@ -114,8 +116,9 @@ func (l *Tracker) HasPending() bool { return len(l.waiting()) > 0 }
 
 func (c *sender) isFree(now time.Time) bool { return c.sending == "" && !now.Before(c.nextTry) }
 
-// next chooses the oldest message, unless that gives way. No message passes one about the same kind
-// of finding, so that an end never arrives before its beginning.
+// next chooses the oldest message, unless it was rejected often enough to yield to a later one. No
+// message overtakes one about the same kind of finding, so that an alert never resolves before it
+// has fired.
 func (c *sender) next(now time.Time, waiting []Message) *Delivery {
 	if len(waiting) == 0 || !c.isFree(now) {
 		return nil
@@ -137,7 +140,8 @@ func (c *sender) next(now time.Time, waiting []Message) *Delivery {
 	return &Delivery{Message: chosen, Rejections: c.rejected[chosen.ID].count}
 }
 
-// FinishDelivery takes the outcome of the last Delivery, and reports whether the message is dropped.
+// FinishDelivery takes the outcome of the last Delivery, and reports whether the message is
+// dropped.
 func (l *Tracker) FinishDelivery(now time.Time, outcome Outcome) (dropped bool) {
 	c := &l.sender
 	id := c.sending

@@ -13,7 +13,7 @@ import (
 
 const nobody = -1
 
-// simCluster runs the ledgers of some brokers, and a receiver, in steps of a second.
+// simCluster simulates the trackers of some brokers, and a webhook, in steps of one second.
 type simCluster struct {
 	*testing.T
 	now          time.Time
@@ -23,8 +23,9 @@ type simCluster struct {
 	incarnations map[int32]string
 	starts       int
 
-	result health.Result // of the examinations, one in ten seconds
-	// respond is the receiver. It shows a message when it gets it, and answers after a delay.
+	result health.Result // of the health checks, which run every ten seconds
+	// respond simulates the webhook. It shows a message when it gets it, and responds after a
+	// delay.
 	respond func(Message) (Outcome, time.Duration)
 	// between runs before each call from one broker to another.
 	between func(from *broker)
@@ -41,7 +42,7 @@ type broker struct {
 
 	noWebhook, cutOff bool
 
-	respondAt time.Time // zero unless it waits for the receiver
+	respondAt time.Time // zero unless it is waiting for the webhook
 	outcome   Outcome
 }
 
@@ -118,7 +119,7 @@ func (s *simCluster) exchange(b *broker) (responses []Status) {
 	return responses
 }
 
-// run lets time pass, in which the examinations find some findings.
+// run advances the time by d, during which the health checks report the given findings.
 func (s *simCluster) run(d time.Duration, found ...health.Finding) {
 	s.result.Findings = found
 	for range d / time.Second {

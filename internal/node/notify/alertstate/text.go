@@ -11,10 +11,10 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// A text is read on a phone, whose notification shows only the first line. People paste its first
-// command without much thought, so that one only reads, whatever the fix says.
+// A message is often read on a phone, whose notification shows only the first line. People paste
+// its first command without much thought, so that command is always read-only, whatever the fix is.
 
-// item is a finding in a text, or several equal ones.
+// item is one finding in a message's text, or a group of similar ones.
 type item struct {
 	title           string
 	evidence, fix   string // left out if there is no room
@@ -58,7 +58,8 @@ func (l *Tracker) firedText(m Message, entries []*entry) string {
 	return layOut(m.firstLine(mark, first, len(found)), items, foot)
 }
 
-// acceptLine has a placeholder if the subjects are too long, since half a command does something else.
+// acceptLine returns the line with the command that silences a finding. It uses a placeholder if
+// the subjects are too long, because a truncated command does something else.
 func acceptLine(f health.MergedFinding, others map[string][]string) string {
 	var subjects []string
 	for _, one := range f.All {
@@ -76,7 +77,7 @@ func (l *Tracker) resolvedText(m Message, entries []*entry) string {
 	for _, e := range entries {
 		lead, since := e.messageFindings()[0], e.Since
 		for i, f := range e.Named {
-			if i == 0 || f.ID != lead.ID { // the lead of the last beginning with a new id
+			if i == 0 || f.ID != lead.ID { // the lead finding of the last firing message with a new id
 				lead = f
 			}
 			since = slices.MinFunc([]time.Time{since, f.Since}, time.Time.Compare)
@@ -98,7 +99,7 @@ func (l *Tracker) resolvedText(m Message, entries []*entry) string {
 	return layOut(m.firstLine("✅ Resolved", found[0], len(found)), items, l.state.Book.stillFiring(entries))
 }
 
-// stillFiring names a few of the incidents that have been told, and are not among those that end.
+// stillFiring names a few of the alerts that have fired and are not among those that resolve.
 func (b *alertTable) stillFiring(ended []*entry) string {
 	const most = 3
 	var open []string
@@ -115,7 +116,7 @@ func (b *alertTable) stillFiring(ended []*entry) string {
 
 func (m Message) firstLine(mark string, f health.Finding, all int) string {
 	subject := quoted(f.Subject)
-	if f.Kind != "" { // a topic can have several refusals, each with its own end
+	if f.Kind != "" { // a topic can have several kinds of errors, which resolve separately
 		subject += " (" + quoted(f.Kind) + ")"
 	}
 	return fmt.Sprintf("%s: %s %s%s, in %s at %s UTC", mark, f.ID, subject, andMore(all-1), m.cluster(),

@@ -1,17 +1,20 @@
-// Package alertstate decides when findings begin and end, and which messages a person gets about them.
+// Package alertstate decides when findings start and end, when their alerts fire and resolve, and
+// which messages the webhook gets. It does no I/O; package notify drives it.
 //
-// The controller keeps a book of the open findings and of the messages that are not delivered yet.
-// The book is not in the metadata log. Instead, brokers exchange their whole state, and each stores
-// the newest book that it has seen:
+// The controller maintains an alert table with the open findings and the undelivered messages. The
+// table is not in the metadata log. Instead, brokers exchange their whole state, and each stores
+// the newest table that it has seen:
 //
-//   - A new controller makes a claim that is higher than all it knows. It keeps the book once a
-//     majority of the voters has accepted the claim, and has shown it their copies.
-//   - Before each attempt to deliver, a majority must have the book with that message, and no other
-//     broker may be waiting for the receiver. So a successor knows every id that may have been sent.
-//   - A delivery is noted beside the book, so that a broker can still report it after a handover.
+//   - A new controller picks a ballot that is higher than all it knows. It owns the table once a
+//     majority of the voters has accepted the ballot and has sent it their copies.
+//   - Before each delivery attempt, a majority must have the table with that message, and no other
+//     broker may be waiting for the webhook. So a successor knows every id that may have been sent.
+//   - A delivery is recorded outside the table, so that a broker can still report it after a change
+//     of controller.
 //
-// If a controller reaches no majority in this way for some time, it goes on alone: a repeated
-// message is better than none. outage.go says what happens while there is no controller.
+// If a controller reaches no majority in this way for some time, it proceeds alone, because a
+// repeated message is better than none. outage.go describes what happens while there is no
+// controller.
 package alertstate
 
 import (
@@ -26,11 +29,12 @@ import (
 )
 
 const (
-	majorityTimeout  = 15 * time.Second // with a majority that does not answer
+	majorityTimeout  = 15 * time.Second // how long a controller waits for a majority
 	exchangeInterval = 500 * time.Millisecond
-	// maxStep bounds the time between two examinations that counts, since nobody looked meanwhile.
+	// maxStep bounds the time that is counted between two health checks, because the state in
+	// between is unknown.
 	maxStep = time.Minute
-	// maxIDs bounds the lists of delivered messages and of entered outages.
+	// maxIDs bounds the lists of delivered messages and of recorded outages.
 	maxIDs = 64
 )
 
@@ -38,7 +42,7 @@ const (
 type Options struct {
 	Broker             int32
 	Cluster, ClusterID string
-	IDPrefix           string        // differs for each start of each broker; ids begin with it
+	IDPrefix           string        // unique to this run of this broker
 	Delay              time.Duration // karst.notify.after.ms
 	HasWebhook         bool
 	Backoff            func(failures int) time.Duration // after failed deliveries
@@ -52,7 +56,7 @@ type View struct {
 	HasController bool
 	Voters        []int32 // of the metadata log
 	Incarnations  map[int32]string
-	// HandshakeError is the TLS error of its connections to another broker, if any.
+	// HandshakeError is the TLS error of this broker's connections to another broker, if any.
 	HandshakeError string
 }
 
@@ -60,11 +64,11 @@ type View struct {
 type Status struct {
 	Broker                           int32
 	Ready, HasController, HasWebhook bool
-	Sending                          bool   // it waits for the receiver
+	Sending                          bool   // it is waiting for the webhook
 	State                            []byte // as it is stored
 }
 
-// ballot is a controller's claim to keep the book.
+// ballot orders the controllers that have owned the alert table, like a ballot number in Paxos.
 type ballot struct {
 	Number uint64
 	Broker int32
@@ -77,14 +81,14 @@ func (c ballot) compare(d ballot) int {
 // state is what a broker stores. Later releases may only add fields.
 type state struct {
 	ClusterID string
-	Accepted  ballot // the highest that the broker has seen
+	Accepted  ballot // the highest ballot that the broker has seen
 	Book      alertTable
 	Outage    *outage
 	Delivered []string // ids of messages, oldest first
 }
 
-// Tracker is one broker's part. Its owner calls Step about once a second, and after each other call.
-// It is not safe for concurrent use.
+// Tracker is one broker's alert state machine. Its owner calls Step about once a second, and after
+// every other call. It is not safe for concurrent use.
 type Tracker struct {
 	o     Options
 	state state
@@ -93,11 +97,11 @@ type Tracker struct {
 
 	ballot       ballot // its own; zero unless it is the controller
 	ownsTable    bool
-	unshared     bool // the others lack a change of the state
+	unshared     bool // the state has a change that the other brokers do not have
 	nextExchange time.Time
 	aloneSince   time.Time // no exchange has reached a majority since then
 
-	result   *health.Result // not yet entered
+	result   *health.Result // not yet applied to the table
 	observed time.Time
 
 	lostSince time.Time // it has seen no controller since then
@@ -116,8 +120,8 @@ func (l *Tracker) newID() string {
 	return fmt.Sprintf("%s-%d", l.o.IDPrefix, l.ids)
 }
 
-// bumpRevision marks a change of the book that a successor must know. Other changes travel with the next
-// one, so that a cluster in which nothing happens writes and sends nothing.
+// bumpRevision marks a change of the alert table that a successor must know. Other changes are sent
+// along with the next such change, so that an idle cluster writes and sends nothing.
 func (l *Tracker) bumpRevision() {
 	l.state.Book.Keeper = l.ballot
 	l.state.Book.Revision++
@@ -126,14 +130,15 @@ func (l *Tracker) bumpRevision() {
 
 // Status returns what to send to other brokers. Store its State first.
 func (l *Tracker) Status() Status {
-	encoded, _ := json.Marshal(l.state) // fails only for a year above 9999, and Merge refuses nil
+	encoded, _ := json.Marshal(l.state) // fails only for a year above 9999, and Merge rejects nil
 	return Status{
 		Broker: l.o.Broker, Ready: l.view.Ready, HasController: l.view.HasController, HasWebhook: l.o.HasWebhook,
 		Sending: l.sender.sending != "", State: encoded,
 	}
 }
 
-// Merge takes what is newer from a Status.State: another broker's, or the stored one.
+// Merge adopts whatever is newer in a Status.State, which is either another broker's or the stored
+// one.
 func (l *Tracker) Merge(encoded []byte) error {
 	_, err := l.merge(encoded)
 	return err
@@ -170,11 +175,12 @@ func appendID(ids []string, id string) []string {
 	return append(ids[max(0, len(ids)+1-maxIDs):], id)
 }
 
-// RecordResult takes the result of an examination. Step enters it if this broker is the controller.
+// RecordResult takes the result of a health check. Step applies it if this broker is the
+// controller.
 func (l *Tracker) RecordResult(r health.Result) { l.result = &r }
 
-// Step lets the time pass. If it returns true, the caller sends Status to all other brokers, and
-// gives their answers to FinishExchange before the next Step.
+// Step advances the state to now. If it returns true, the caller sends Status to all other brokers,
+// and passes their responses to FinishExchange before the next Step.
 func (l *Tracker) Step(now time.Time, v View) (exchange bool) {
 	l.view = v
 	switch {
@@ -195,7 +201,7 @@ func (l *Tracker) Step(now time.Time, v View) (exchange bool) {
 	return exchange
 }
 
-// updateTable brings the book up to date.
+// updateTable brings the alert table up to date.
 func (l *Tracker) updateTable(now time.Time) {
 	l.recordOutage(now)
 	if l.result != nil {
@@ -209,11 +215,12 @@ func (l *Tracker) updateTable(now time.Time) {
 	l.compose(now)
 }
 
-// HasUnsharedChanges reports whether a broker that stops should send its Status to the others once more.
+// HasUnsharedChanges reports whether a stopping broker should send its Status to the others once
+// more.
 func (l *Tracker) HasUnsharedChanges() bool { return l.unshared }
 
-// FinishExchange takes the answers of the brokers that were reached. If it returns a Delivery, the caller
-// makes that attempt, and reports it to FinishDelivery.
+// FinishExchange takes the responses of the brokers that were reached. If it returns a Delivery,
+// the caller makes that attempt, and reports the outcome to FinishDelivery.
 func (l *Tracker) FinishExchange(now time.Time, responses []Status) *Delivery {
 	shared, agree := l.state.Outage, []int32{l.o.Broker}
 	for _, a := range responses {
@@ -243,8 +250,8 @@ func (l *Tracker) FinishExchange(now time.Time, responses []Status) *Delivery {
 	return l.sender.next(now, l.waiting())
 }
 
-// mayProceed reports whether the brokers that agree are a majority, or the controller has waited for
-// one long enough.
+// mayProceed reports whether the brokers that accept the ballot are a majority, or the controller
+// has waited long enough for one.
 func (l *Tracker) mayProceed(now time.Time, agree []int32) bool {
 	votes := slices.DeleteFunc(agree, func(id int32) bool { return !slices.Contains(l.view.Voters, id) })
 	if 2*len(votes) > len(l.view.Voters) {

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/ops/health"
 )
 
-// checkMessageOrder checks that each finding's messages are one beginning and then one end, and that only
-// the given ids came twice. A lost quorum may recur. It returns the subjects.
+// checkMessageOrder checks that each finding's alert fired once and then resolved once, and that
+// only the given message ids were repeated. A lost quorum may recur. It returns the subjects.
 func (s *simCluster) checkMessageOrder(mayRepeat map[string]bool) map[string]Event {
 	s.Helper()
 	last, texts := map[string]Event{}, map[string]string{}
@@ -40,7 +40,7 @@ func (s *simCluster) checkMessageOrder(mayRepeat map[string]bool) map[string]Eve
 	return last
 }
 
-// scenario breaks a site at random.
+// scenario injects random faults into a simCluster.
 type scenario struct {
 	*simCluster
 	*rand.Rand
@@ -48,7 +48,8 @@ type scenario struct {
 	mayRepeat map[string]bool
 }
 
-// kill allows the repetition of the one message whose delivery only that broker may know of.
+// kill crashes a broker, and allows the one message to be repeated whose delivery only that broker
+// may know of.
 func (s scenario) kill(b *broker) {
 	s.mayRepeat[b.sender.sending] = true
 	if n := len(b.state.Delivered); n > 0 && s.controller == b.id {

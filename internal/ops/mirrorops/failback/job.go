@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	workers       = 8 // partitions that are sent at once
+	workers       = 8 // partitions that are sent concurrently
 	maxBatchBytes = 512 << 10
 )
 
@@ -38,18 +38,19 @@ type Job struct {
 	DryRun bool
 }
 
-// Row is what happened to a partition.
+// Row is the outcome for one partition.
 type Row struct {
 	ops.TopicPartition
-	CutoverOffset int64 // the offset at which the mirror's copying ended
+	CutoverOffset int64 // the offset at which mirroring ended
 	End           int64 // of the local log
 	Sent          int64 // records, by all runs together
 	Shift         int64 // how much lower the last record's offset is at the source; 0: all offsets are equal
-	Deleted       int64 // offsets after CutoverOffset that were deleted here, and so cannot be sent
-	// OnlyAtSource is how many copied offsets, all below Start, were deleted here but not at the source.
+	Deleted       int64 // offsets after CutoverOffset that were deleted locally, and cannot be sent
+	// OnlyAtSource is how many mirrored offsets, all below Start, were deleted locally but not at
+	// the source.
 	OnlyAtSource, Start int64
-	// Tombstones is how many keys were deleted here by tombstones that compaction has removed, and
-	// that this run makes again.
+	// Tombstones is the number of tombstones that compaction has removed from the local log, and
+	// that this run recreates.
 	Tombstones int
 	Groups     int // how many groups got an offset at the source
 	Err        error
@@ -131,7 +132,7 @@ func (j Job) checkTopics(ctx context.Context) ([]rawlog.Topic, []Row, error) {
 	return topics, rows, err
 }
 
-// checkTopic refuses a topic whose records cannot be sent back to the source cluster, and warns of
+// checkTopic rejects a topic whose records cannot be sent back to the source cluster, and warns of
 // anything that the source will not receive.
 func (j Job) checkTopic(t rawlog.Topic, partitions int) error {
 	warn := j.Local.Warn
@@ -164,7 +165,7 @@ func (j Job) checkTopic(t rawlog.Topic, partitions int) error {
 // compresses a batch again, to a larger size.
 func batchBytes(t rawlog.Topic) int {
 	limit, err := strconv.Atoi(rawlog.ConfigValue(t.SourceSettings, mirror.MaxMessageBytes))
-	if t.Frozen { // the local topic has kept the value from before
+	if t.Frozen { // the local topic still has the value from before the freeze
 		limit, err = strconv.Atoi(cmp.Or(t.MaxBytesBeforeFreeze, rawlog.ConfigValue(t.LocalSettings, mirror.MaxMessageBytes)))
 	}
 	if err != nil {
@@ -194,8 +195,8 @@ func (r *Row) locateProgress(ctx context.Context, t *rawlog.Topic) (err error) {
 	return err
 }
 
-// countTombstones finds out how many tombstones a run would make again. The local log may still be
-// written, so only its part below any open transaction is read.
+// countTombstones determines how many tombstones a run would recreate. Clients may still be writing
+// to the local log, so it is read only up to the last stable offset.
 func (r *Row) countTombstones(ctx context.Context) error {
 	b, err := r.local.Bounds(ctx)
 	if err != nil {
@@ -281,7 +282,7 @@ func (r *Row) awaitEnd(ctx context.Context, timeout time.Duration) error {
 func (r *Row) send(ctx context.Context, producerID int64) error {
 	r.sender.ProducerID = producerID
 	var err error
-	// A new leader may lack a tombstone that the old one had when the keys were compared.
+	// A new leader may be missing a tombstone that the old one had when the keys were compared.
 	for epoch := int32(-2); err == nil && epoch != r.local.Epoch; {
 		epoch = r.local.Epoch
 		err = r.sender.Send(ctx, r.End)
@@ -340,8 +341,8 @@ func (j Job) sendRequest(ctx context.Context, q kctlmsg.FailbackRequest) (state 
 	return state, err
 }
 
-// unfreezeSource lets the source's topics take writes again. A local broker lifts their freeze,
-// with the mirror's login, and the job waits until each broker of the source shows the change.
+// unfreezeSource makes the source's topics writable again. A local broker lifts the freeze with the
+// mirror's credentials, and the job waits until each broker of the source shows the change.
 func (j Job) unfreezeSource(ctx context.Context, topics []rawlog.Topic) error {
 	if _, err := j.requestStep(ctx, kctlmsg.FailbackUnfreeze); err != nil {
 		return operr.Wrap("failed to unfreeze the source topics", err)

@@ -1,13 +1,16 @@
-// Package failback sends the records that were written since a cut-over to the old source.
+// Package failback implements the failback of a mirror (`kctl mirror back`): it sends the records
+// that were written since a cutover or a failover back to the old source cluster, together with the
+// groups' offsets. Job runs the steps, and a PartitionSender sends the records of one partition.
 //
-// The source gives them offsets of its own, so the job must know, after any kill, which records are
-// there. Counting them is not enough: each replica of the copy is compacted differently. Instead a
-// mark is stored in the mirror before each batch is sent. It names the batch's local range and the
-// source's end. If the source still ends there, the range is sent; otherwise it has arrived.
+// The source assigns its own offsets to the records, so after being killed at any point, the job
+// must be able to determine which records have arrived. Counting them is not enough, because each
+// local replica is compacted differently. Instead, a progress mark is stored in the mirror before
+// each batch is sent. It records the batch's local offset range and the source's end offset. If the
+// source still ends there, the range must be sent; otherwise it has arrived.
 //
-// A killed run may leave a request in flight, and two runs may overlap. So all runs are one
-// idempotent producer: the mark also holds the producer id and the sequence, and the source
-// accepts only one batch for each mark.
+// A killed run may leave a request in flight, and two runs may overlap. All runs therefore act as
+// one idempotent producer: the mark also holds the producer id and the sequence number, and the
+// source accepts only one batch for each mark.
 package failback
 
 import (
@@ -33,8 +36,8 @@ type Target interface {
 	Append(ctx context.Context, b batch.Batch) (base int64, err error)
 }
 
-// MarkStore is a compare-and-swap of the progress mark: it stores next if the stored mark equals prev.
-// It returns the mark that is stored afterwards.
+// MarkStore is a compare-and-swap of the progress mark: it stores next if the stored mark equals
+// prev. It returns the mark that is stored afterwards.
 type MarkStore func(ctx context.Context, prev, next kctlmsg.FailbackCheckpoint) (kctlmsg.FailbackCheckpoint, error)
 
 // PartitionSender sends the new records of one partition back to the old source. The local log must be
@@ -42,7 +45,7 @@ type MarkStore func(ctx context.Context, prev, next kctlmsg.FailbackCheckpoint) 
 type PartitionSender struct {
 	Local         rawlog.Log
 	Source        Target
-	CutoverOffset int64 // the offset at which the mirror's copying ended
+	CutoverOffset int64 // the offset at which mirroring ended
 	// Mark is the progress mark that is stored in the mirror. Before the first batch, its To is 0.
 	Mark       kctlmsg.FailbackCheckpoint
 	StoreMark  MarkStore
@@ -50,8 +53,8 @@ type PartitionSender struct {
 	BatchBytes int   // before compression; a larger record is sent alone
 	// OtherRunTimeout is how long to wait for a batch that another run has sent to appear at the source.
 	OtherRunTimeout time.Duration
-	// Compacted makes Send compare the keys, and send the tombstones that compaction has removed
-	// here, with the timestamp NowMs.
+	// Compacted makes Send compare the keys, and recreate the tombstones that compaction has
+	// removed from the local log, with the timestamp NowMs.
 	Compacted bool
 	NowMs     int64
 
@@ -60,7 +63,7 @@ type PartitionSender struct {
 	tombstoneOffsets []int64 // the local offsets that this run has given to such tombstones, in order
 }
 
-// position says up to which offset a partition's records have arrived at the source.
+// position records up to which offset a partition's records have arrived at the source.
 type position struct {
 	local, source   int64 // the next offset on each side
 	epoch, sequence int32
@@ -69,18 +72,19 @@ type position struct {
 	until int64
 }
 
-// errConcurrentRun says that another run of the job has meanwhile stored a progress mark or sent a
+// errConcurrentRun means that another run of the job has meanwhile stored a progress mark or sent a
 // batch.
 var errConcurrentRun = errors.New("another `kctl mirror back` is sending the same records")
 
-// FindProgress finds out how far earlier runs came. It fails if anybody else has written to the source.
+// FindProgress determines how far earlier runs have progressed. It fails if another producer has
+// written to the source.
 func (p *PartitionSender) FindProgress(ctx context.Context) error {
 	for {
 		err := p.locateProgress(ctx)
 		if err == nil {
 			return nil
 		}
-		stored, readErr := p.StoreMark(ctx, p.Mark, p.Mark) // another run may have gone on
+		stored, readErr := p.StoreMark(ctx, p.Mark, p.Mark) // another run may have made progress
 		if readErr != nil || stored == p.Mark {
 			return err
 		}
@@ -158,7 +162,8 @@ func addToSequence(sequence int32, n int64) int32 {
 	return int32((int64(sequence) + n) & math.MaxInt32)
 }
 
-// Send sends the committed records below end that have not arrived. Locate must come first.
+// Send sends the committed records below end that have not arrived. FindProgress must be called
+// first.
 func (p *PartitionSender) Send(ctx context.Context, end int64) error {
 	for waited := time.Duration(0); ; {
 		before := p.at
@@ -222,8 +227,9 @@ func (p *PartitionSender) send(ctx context.Context, end int64) error {
 	return nil
 }
 
-// Finish makes the progress mark say exactly where the source ends, once Send is done. The mark of
-// a batch with gaps does not, and the brokers need the end to notice other producers at the source.
+// Finish stores a progress mark with the source's exact end offset, once Send is done. The mark of
+// a batch with offset gaps does not determine it, and the brokers need it to detect other producers
+// at the source.
 func (p *PartitionSender) Finish(ctx context.Context) (err error) {
 	m := p.Mark
 	if m.To == 0 || p.at.until != 0 || m.Source+m.To-m.From == p.at.source {
@@ -284,7 +290,7 @@ func (p *PartitionSender) sendBatch(ctx context.Context, records []batch.Record,
 	case err != nil:
 		return operr.Wrap(fmt.Sprintf("failed to send the records at offsets %d to %d", m.From, m.To-1), err)
 	case base != m.Source && m.ProducerEpoch > 0 && m.Sequence == 0:
-		return errConcurrentRun // perhaps by the very batch that this run meant to fence
+		return errConcurrentRun // perhaps the other run's batch is the one that this run meant to fence
 	case base != m.Source:
 		return otherProducerError(m.Source, base+n)
 	}
@@ -319,7 +325,7 @@ func (p *PartitionSender) storeMarkAndAppend(ctx context.Context, m kctlmsg.Fail
 	return p.Source.Append(ctx, b)
 }
 
-// Sent is how many records the source has got, from all runs.
+// Sent returns how many records the source has received from all runs.
 func (p *PartitionSender) Sent() int64 { return p.at.source - p.CutoverOffset }
 
 // Shift returns the last record's local offset minus its offset at the source. If that is 0, every

@@ -20,14 +20,16 @@ import (
 
 const (
 	copied = "x=0 y=0"
-	// The records since the cut-over, at offsets 2 to 12, and what the source must get of them.
+	// The records since the cutover, at offsets 2 to 12, and those of them that the source must
+	// receive.
 	local = copied + " a=1 +b=1 abort +a=2 +c=1 commit d=1 a=3 e f=1 g=1"
 	want  = copied + " a=1 a=2 c=1 d=1 a=3 e f=1 g=1"
 )
 
 var errKilled = errors.New("killed")
 
-// fakeSource is the source and the stored mark. A run is killed when it has used up its steps.
+// fakeSource is the source partition and the stored progress mark. A run is killed when it has used
+// up its steps.
 type fakeSource struct {
 	*rawlogtest.Log
 	mark     kctlmsg.FailbackCheckpoint
@@ -35,7 +37,7 @@ type fakeSource struct {
 	runs     int64
 	last     map[int64]batch.Batch // of each producer
 	inFlight batch.Batch           // of a killed run; it arrives just before the next batch
-	forgets  bool                  // a producer whose records were deleted, as old Kafka does
+	forgets  bool                  // the state of a producer whose records were deleted, as old Kafka does
 }
 
 func newFakeSource() *fakeSource {
@@ -62,7 +64,7 @@ func (w *fakeSource) store(_ context.Context, prev, next kctlmsg.FailbackCheckpo
 
 func (w *fakeSource) Append(_ context.Context, b batch.Batch) (int64, error) {
 	if w.inFlight != nil {
-		_, _ = w.accept(w.inFlight) // nobody waits for the answer
+		_, _ = w.accept(w.inFlight) // nobody waits for the response
 		w.inFlight = nil
 	}
 	if w.killed() {
@@ -188,7 +190,8 @@ func TestResumesFromAReplicaThatIsCompactedDifferently(t *testing.T) {
 	})
 }
 
-// A foreign write at the source, an open transaction or a group with members stops `back`.
+// A write by another producer at the source, an open transaction or a group with members stops a
+// failback.
 func TestFailbackStopsIfAnotherProducerWritesToTheSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := rawlogtest.New(local)

@@ -10,13 +10,15 @@ import (
 	"github.com/karstlog/karst/internal/ops/operr"
 )
 
-// Compaction removes a tombstone after delete.retention.ms, and a key that was deleted here would
-// then keep its old value at the source. No setting tells whether that has happened, because
-// settings change. So the keys of both logs are compared, and the missing tombstones are made
-// again. Each takes a local offset at which there is no record to send; its original has left one.
-// They are thus sent like any other record, and the progress marks and the translation of offsets
-// hold. mirror.KeyComparison cannot find these keys: it pairs records by their offsets, which
-// differ between the two logs once a record has been sent back.
+// Compaction removes a tombstone after delete.retention.ms, and a key that was deleted locally
+// would then keep its old value at the source. The settings do not show whether that has happened,
+// because they can change. So the keys of both logs are compared, and the missing tombstones are
+// recreated. Each is assigned a local offset at which there is no record to send; the removal of
+// the original tombstone has left such an offset. They are thus sent like any other record, and the
+// progress marks and the translation of offsets remain valid.
+//
+// mirror.KeyComparison cannot find these keys: it pairs records by their offsets, which differ
+// between the two logs once a record has been sent back.
 
 // maxKeyBytes limits the memory for the keys of one partition. More keys take more passes.
 const maxKeyBytes = 32 << 20
@@ -24,8 +26,9 @@ const maxKeyBytes = 32 << 20
 // keyOverhead is about what a map needs for an entry besides the key.
 const keyOverhead = 64
 
-// RemovedTombstones returns the sorted keys that have a value at the source, but were deleted here
-// by a tombstone that is not among the records still to be sent below end. Locate must come first.
+// RemovedTombstones returns the sorted keys that have a value at the source, but were deleted
+// locally by a tombstone that is not among the records still to be sent below end. FindProgress
+// must be called first.
 func (p *PartitionSender) RemovedTombstones(ctx context.Context, end int64) (keys []string, _ error) {
 	if !p.Compacted {
 		return nil, nil
@@ -57,9 +60,9 @@ func (p *PartitionSender) RemovedTombstones(ctx context.Context, end int64) (key
 	return keys, nil
 }
 
-// isUncompacted reports whether nothing that was written since the cut-over has been removed,
-// neither from this replica nor from those that earlier runs have read. That spares reading both
-// logs whole.
+// isUncompacted reports whether nothing that was written since the cutover has been removed,
+// neither from this replica nor from those that earlier runs have read. That avoids reading both
+// logs in full.
 func (p *PartitionSender) isUncompacted(ctx context.Context, end int64) (bool, error) {
 	var present, passed int64
 	err := rawlog.NewCursor(p.Local, p.CutoverOffset, end).Each(ctx, func(r *rawlog.Record) {
@@ -71,8 +74,9 @@ func (p *PartitionSender) isUncompacted(ctx context.Context, end int64) (bool, e
 	return present >= end-p.CutoverOffset && passed == p.Sent(), err
 }
 
-// deletedLocally returns those keys of values that have no value here, and no record left to send. A
-// key whose value lies below the local start was removed by retention or a trim, and not deleted.
+// deletedLocally returns those keys of values that have no value in the local log, and no record
+// left to send. A key whose value is below the local log start offset was removed by retention or a
+// trim, and does not count as deleted.
 func (p *PartitionSender) deletedLocally(ctx context.Context, values map[string]int64, end int64) ([]string, error) {
 	deleted := maps.Clone(values)
 	in := rawlog.NewCursor(p.Local, 0, end)
@@ -89,15 +93,15 @@ func (p *PartitionSender) deletedLocally(ctx context.Context, values map[string]
 	return slices.Collect(maps.Keys(deleted)), err
 }
 
-// outgoingRecords yields the records to send: the committed ones of the local log, and between them a
-// tombstone for each of some keys.
+// outgoingRecords yields the records to send: the committed records of the local log and, in the
+// gaps between them, a tombstone for each key in deleted.
 type outgoingRecords struct {
 	in               *rawlog.Cursor
-	next, end        int64          // the offsets that are not passed yet
+	next, end        int64          // the offset range that is still to be yielded
 	ahead            *rawlog.Record // read from in, and not yielded yet
 	deleted          []string
 	timestamp        int64   // of the tombstones
-	tombstoneOffsets []int64 // the offsets that the tombstones have taken
+	tombstoneOffsets []int64 // the offsets that were assigned to the tombstones
 }
 
 // nextRecord returns nil at the end.
@@ -124,8 +128,8 @@ func (o *outgoingRecords) nextRecord(ctx context.Context) (r *rawlog.Record, err
 	return r, nil
 }
 
-// unsentTombstonesError names the keys for whose tombstones no offset was left. That happens only if an
-// earlier run has passed those offsets, with another replica or an earlier release.
+// unsentTombstonesError lists the keys for whose tombstones no offset was left. That happens only
+// if an earlier run has passed those offsets, with another replica or an earlier release.
 func unsentTombstonesError(keys []string) error {
 	const named = 10
 	return &operr.Error{

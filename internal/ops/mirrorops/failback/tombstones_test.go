@@ -11,11 +11,11 @@ import (
 	"github.com/karstlog/karst/internal/ops/mirrorops/rawlog/rawlogtest"
 )
 
-// In this log, x and y were deleted after the cut-over, and compaction has removed their values and
+// In this log, x and y were deleted after the cutover, and compaction has removed their values and
 // their tombstones, which had the offsets 4 and 6.
 const withoutTombstones = ". . a=1 b=1 . c=1 . d=1"
 
-// runCompacted is world.run for a compacted topic. Its memory holds one key at a time.
+// runCompacted is fakeSource.run for a compacted topic. Its key table holds one key at a time.
 func (w *fakeSource) runCompacted(t *testing.T, log *rawlogtest.Log) (*PartitionSender, error) {
 	w.runs++
 	p := &PartitionSender{

@@ -1,9 +1,11 @@
 // Package rawlog reads and writes single partitions of any Kafka-compatible cluster by offset.
+// Partition is a Log in a cluster, Cursor iterates over the records of a Log, and Clusters opens a
+// topic on both sides of a mirror.
 //
-// A consumer hides what a comparison of two logs must know: that a gap was really passed, that the
-// log was trimmed under the reader, and which records were aborted. A Cursor shows all three. It
-// decodes with franz-go, not with the code that made the copy, and holds one response and one
-// decoded batch at a time.
+// A consumer hides what a comparison of two logs must know: whether offsets were really absent,
+// whether the log was trimmed during the read, and which records were aborted. A Cursor shows all
+// three. It decodes with franz-go, independently of the code that mirrored the records, and holds
+// one response and one decoded batch at a time.
 package rawlog
 
 import (
@@ -37,7 +39,7 @@ type Page struct {
 	Filter  batch.AbortFilter // knows the aborted transactions among Batches
 }
 
-// Record is a record with what its batch says about it.
+// Record is a record together with the attributes of its batch.
 type Record struct {
 	batch.Record
 	Codec         batch.Codec
@@ -51,12 +53,12 @@ type Record struct {
 // Committed reports whether a read_committed consumer gets the record.
 func (r *Record) Committed() bool { return !r.Control && !r.Aborted }
 
-// Cursor walks a range of a log.
+// Cursor iterates over the records in an offset range of a log.
 type Cursor struct {
 	// Start is the highest log start seen. Records below it may have been skipped.
 	Start int64
-	// LastGap is the first offset of the last batch passed that a mirror has put in place of
-	// offsets which it could not copy, or 0.
+	// LastGap is the base offset of the last filler batch that the cursor has passed, or 0. A
+	// mirror writes such a batch in place of offsets that it could not copy.
 	LastGap int64
 	Bytes   int64 // the size of the batches that were decoded
 
@@ -95,7 +97,8 @@ func (c *Cursor) Each(ctx context.Context, visit func(*Record)) error {
 	}
 }
 
-// decode takes the page's batches until one moves the cursor, and fetches if there is none.
+// decode decodes the page's batches until one advances the cursor. It first fetches a page if no
+// batch is left.
 func (c *Cursor) decode(ctx context.Context) (err error) {
 	at := c.next
 	if firstBatch(c.page.Batches) == nil {
@@ -120,7 +123,7 @@ func (c *Cursor) decode(ctx context.Context) (err error) {
 	return nil
 }
 
-// firstBatch returns the first batch or old message of a response, or nil if it is incomplete.
+// firstBatch returns the first batch or legacy message of a response, or nil if it is incomplete.
 func firstBatch(p []byte) []byte {
 	if size, ok := batch.PeekSize(p); ok && size > magicAt && size <= len(p) {
 		return p[:size]
@@ -128,7 +131,7 @@ func firstBatch(p []byte) []byte {
 	return nil
 }
 
-// magicAt is where batches and messages have their format.
+// magicAt is the position of the magic byte in batches and legacy messages.
 const magicAt = 16
 
 func (c *Cursor) decodeBatch(raw []byte) error {

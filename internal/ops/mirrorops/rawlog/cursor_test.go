@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// A mirror converts old formats. verify must read the original as the broker reads it.
+// A mirror converts legacy message formats, so verification must decode the original as the broker
+// does.
 func TestLegacyMessagesDecodeLikeTheirConvertedBatches(t *testing.T) {
 	files, err := filepath.Glob("../../../protocol/batch/testdata/clients/java-v[01]-*-20.bin")
 	if err != nil || len(files) != 8 {
@@ -60,7 +61,7 @@ func stored(set []byte, logAppendTime bool) []byte {
 	return set
 }
 
-// page is a log that answers every fetch with the same bytes.
+// page is a log that responds to every fetch with the same bytes.
 type page []byte
 
 func (p page) Bounds(context.Context) (rawlog.Bounds, error) { return rawlog.Bounds{}, nil }

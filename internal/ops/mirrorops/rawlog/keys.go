@@ -2,8 +2,8 @@ package rawlog
 
 import "hash/maphash"
 
-// KeyTable remembers something for each key of a log, in bounded memory. When it is full, it leaves
-// half of the keys to a later pass over the log, so that time grows instead.
+// KeyTable stores a value for each key of a log, in bounded memory. When it is full, it defers half
+// of the keys to a later pass over the log, trading time for memory.
 type KeyTable[K comparable, V any] struct {
 	Entries map[K]V // of this pass; change it directly only after the last Put
 
@@ -13,7 +13,7 @@ type KeyTable[K comparable, V any] struct {
 	shards      []shard // that of this pass, and those that are left
 }
 
-// shard is the keys whose hashes have a value in the bits of a mask.
+// shard is the set of keys whose hash, masked with mask, equals value.
 type shard struct{ mask, value uint64 }
 
 // NewKeyTable returns a table whose keys together cost at most limit.
@@ -43,7 +43,7 @@ func (t *KeyTable[K, V]) Put(key K, value V) {
 	}
 }
 
-// Delete forgets a key.
+// Delete removes a key.
 func (t *KeyTable[K, V]) Delete(key K) {
 	if _, has := t.Entries[key]; has {
 		t.size -= t.cost(key)

@@ -186,9 +186,9 @@ func (p *Partition) Fetch(ctx context.Context, offset int64) (page Page, err err
 	return page, err
 }
 
-// Append writes the batch of an idempotent producer with acks=all, and returns its base offset.
-// It also retries MESSAGE_TOO_LARGE, because a leader applies a raised limit a moment after it
-// shows it.
+// Append writes the batch of an idempotent producer with acks=all, and returns its base offset. It
+// also retries MESSAGE_TOO_LARGE, because a leader applies a raised limit shortly after it reports
+// the new value.
 func (p *Partition) Append(ctx context.Context, b batch.Batch) (base int64, err error) {
 	tooLarge := func(err error) bool { return errors.Is(err, kerr.MessageTooLarge) }
 	retry := ops.Retry{Retriable: tooLarge, Backoff: 200 * time.Millisecond, Timeout: p.client.Timeout}

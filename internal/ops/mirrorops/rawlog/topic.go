@@ -12,10 +12,11 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Clusters are the two clusters of a mirror.
+// Clusters holds the clients for the two clusters of a mirror. Local is the destination.
 type Clusters struct {
 	Local, Source ops.Client
-	// Progress is told how many partitions have been read, by one goroutine at a time.
+	// Progress is called with the number of partitions that have been read, by one goroutine at a
+	// time.
 	Progress func(done, all int)
 }
 
@@ -39,7 +40,7 @@ type Topic struct {
 	LocalSettings, SourceSettings map[string]ops.ConfigRow
 }
 
-// CheckSource refuses a cluster other than the one that the mirror was created for.
+// CheckSource returns an error unless Source is the cluster that the mirror was created for.
 func (s Clusters) CheckSource(ctx context.Context, m kctlmsg.Mirror) error {
 	return Retry(ctx, s.Source, func(ctx context.Context) error {
 		found, err := s.Source.Admin.BrokerMetadata(ctx)
@@ -84,7 +85,7 @@ func (s Clusters) Open(ctx context.Context, status kctlmsg.MirrorTopic) (t Topic
 	return t, operr.Wrap("the source", err)
 }
 
-// ConfigValue is the value of a setting, or "" if there is none.
+// ConfigValue returns the value of a setting, or "" if there is none.
 func ConfigValue(settings map[string]ops.ConfigRow, name string) string {
 	if v := settings[name].Value; v != nil {
 		return *v
@@ -97,11 +98,12 @@ func (t Topic) Compacted() bool {
 	return strings.Contains(ConfigValue(t.LocalSettings, "cleanup.policy")+ConfigValue(t.SourceSettings, "cleanup.policy"), "compact")
 }
 
-// StillMirroring is the result of MirroredTo while the mirror runs.
+// StillMirroring is the result of MirroredTo while the mirror is running.
 const StillMirroring = math.MaxInt64
 
-// MirroredTo returns the offset at which the copying of a partition ended. A failover records none,
-// but the local records have leader epochs far above all of the source's.
+// MirroredTo returns the offset at which the mirroring of a partition ended. A failover does not
+// record that offset, but it can be found because records that were written locally have leader
+// epochs far above all of the source's.
 func (t Topic) MirroredTo(ctx context.Context, partition int) (int64, error) {
 	switch {
 	case !mirrorops.HasEnded(t.State):
@@ -109,7 +111,7 @@ func (t Topic) MirroredTo(ctx context.Context, partition int) (int64, error) {
 	case partition < len(t.Ends):
 		return t.Ends[partition], nil
 	case len(t.Ends) > 0:
-		return 0, nil // it was added since
+		return 0, nil // the partition was added afterwards
 	}
 	end, err := t.Local[partition].EndOfEpoch(ctx, max(0, t.Source[partition].Epoch))
 	if err == nil && end < 0 {

@@ -78,7 +78,7 @@ func (j Job) checkTopicSettings(ctx context.Context) ([]finding, error) {
 	return append(found, unread...), err
 }
 
-// askSource repeats a read of the source while its error may pass.
+// askSource retries a read of the source while its error is retriable.
 func (j Job) askSource(ctx context.Context, ask func(context.Context) error) error {
 	return operr.Wrap("the source", rawlog.Retry(ctx, j.Source, ask))
 }
@@ -147,7 +147,7 @@ func (j Job) compareRules(ctx context.Context, q kctlmsg.CompareRequest, rules s
 	return j.compareAtBroker(ctx, q)
 }
 
-// sourceOrigins asks the source what it has copied from this cluster.
+// sourceOrigins asks the source what it has mirrored from the destination.
 func (j Job) sourceOrigins(ctx context.Context) (origins mirror.Origins, _ error) {
 	source, err := j.Source.Derive(kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"))
 	if err != nil {

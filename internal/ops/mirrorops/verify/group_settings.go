@@ -27,8 +27,8 @@ func (j Job) checkGroupSettings(ctx context.Context) (found []finding, _ error) 
 	if err != nil {
 		return nil, err
 	}
-	// Without the local list, the groups of both clusters are asked for. Only a note about an
-	// unused group is lost then.
+	// If the local list is unavailable, the groups of both clusters are queried instead. Only a
+	// note about an unused group is lost then.
 	var local []string
 	if err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
 		listed := sourcecluster.ConfiguredGroups(ctx, j.Local.Kafka)
@@ -84,7 +84,8 @@ func (j Job) compareGroupSettings(ctx context.Context, read sourcecluster.GroupS
 	return append(found, compared...), err
 }
 
-// isUsed reports whether the group has members here, or a client has committed an offset here.
+// isUsed reports whether the group has members in the destination cluster, or a client has
+// committed an offset there.
 func (g localGroup) isUsed(topics map[string]kctlmsg.MirrorTopic) bool {
 	for tp, lag := range g.offsets {
 		if localOffset(lag, topics[tp.Topic]).CommittedLocally() {

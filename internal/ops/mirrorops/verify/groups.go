@@ -17,14 +17,14 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// localGroup is a group of this cluster. The zero value is a group that does not exist.
+// localGroup is a group in the destination cluster. The zero value is a group that does not exist.
 type localGroup struct {
 	offsets           map[ops.TopicPartition]kctlmsg.GroupLag
 	hasMembers, share bool
 	err               error // why it could not be read
 }
 
-// localGroups reads the selected groups of this cluster from their coordinators.
+// localGroups reads the selected groups of the destination cluster from their coordinators.
 func (j Job) localGroups(ctx context.Context) (groups map[string]localGroup, err error) {
 	err = rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
 		return sourcecluster.WithAllCoordinators(ctx, j.Local.Kafka, func() error {

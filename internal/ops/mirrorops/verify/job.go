@@ -19,11 +19,12 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// All that is no record reaches the copy by polls, some seconds late, and may change all the time.
-// Two clusters in use would thus never be equal at one moment. So each such subject is looked at
-// again and again, and only what has differed in every look until the wait is over is reported.
+// Everything except the records reaches the destination by polling, a few seconds late, and may
+// change constantly. Two clusters in use would thus never be equal at any one moment. So each such
+// subject is compared in repeated rounds, and only a difference that persists in every round until
+// the wait is over is reported.
 
-// Subject is a kind of thing that is compared.
+// Subject is a category of data that is compared.
 type Subject string
 
 // The subjects.
@@ -49,28 +50,29 @@ func (s Subject) Text() string {
 // maxFindings is how many findings a row describes.
 const maxFindings = 20
 
-// Job compares a mirror's copies with its source.
+// Job compares the destination cluster of a mirror with its source.
 type Job struct {
 	rawlog.Clusters
 	Mirror   kctlmsg.Mirror // with the topics that are to be compared
 	Settings mirror.Settings
-	Selects  func(topic string) bool // the topics of the source that must have a copy
+	Selects  func(topic string) bool // the source topics that must be mirrored
 	Patterns []string                // those with which the user has chosen topics, if any
 }
 
-// finding is a kctlmsg.MirrorFinding with its identity from one look to the next.
+// finding is a kctlmsg.MirrorFinding with a key that identifies it across rounds.
 type finding struct {
 	kctlmsg.MirrorFinding
 	key string
 }
 
-// compareFunc compares one subject once. It returns errNothingToCompare if the source has no such things.
+// compareFunc compares one subject once. It returns errNothingToCompare if the source has no such
+// data.
 type compareFunc func(context.Context) ([]finding, error)
 
 var errNothingToCompare error = &operr.Error{Kind: operr.Precondition, Text: "there is nothing to compare"}
 
-// Run compares everything. It waits for the copies of new topics and partitions for up to wait, and
-// then for as long again for the copy to catch up with what the source holds at that moment. It
+// Run compares everything. It waits up to wait for new topics and partitions to be mirrored, and
+// then as long again for the destination to catch up with what the source holds at that moment. It
 // returns a row for each partition, and at least one for each other subject that the source has.
 func (j Job) Run(ctx context.Context, wait time.Duration) ([]Row, error) {
 	uncopied, err := j.awaitMirrorTopics(ctx, wait)
@@ -98,8 +100,8 @@ func (j Job) Run(ctx context.Context, wait time.Duration) ([]Row, error) {
 }
 
 // Changes describes the settings, offsets, ACLs and quotas that one side has changed or removed
-// since the copy ended, and the finished jobs that the source would run again. unknown says what
-// cannot be compared. It reads no records and does not wait.
+// since mirroring ended, and the processed records that the source would deliver to share groups
+// again. unknown lists what cannot be compared. It reads no records and does not wait.
 func (j Job) Changes(ctx context.Context) (changes, unknown []string) {
 	over := make(chan struct{})
 	close(over)
@@ -151,8 +153,9 @@ func (j Job) compareSubjects(ctx context.Context, deadline <-chan struct{}, offs
 	return compared, found
 }
 
-// compareUntilStable repeats a look until nothing is left that has differed in every look, or until the channel
-// deadline is closed. An error becomes a finding. exists is false if there is nothing to compare.
+// compareUntilStable repeats a comparison until no difference is left that has appeared in every
+// round, or until the channel deadline is closed. An error becomes a finding. exists is false if
+// there is nothing to compare.
 func compareUntilStable(ctx context.Context, deadline <-chan struct{}, s Subject, compare compareFunc) (_ []finding, exists bool) {
 	waits := func(f finding) bool { return f.Kind == kctlmsg.FindingDiffers || f.Kind == kctlmsg.FindingIncomplete }
 	backoff := timeutil.Backoff{First: 100 * time.Millisecond, Max: time.Second}
@@ -162,7 +165,7 @@ func compareUntilStable(ctx context.Context, deadline <-chan struct{}, s Subject
 		if err != nil {
 			return []finding{failureFinding("the "+s.Text(), err)}, !errors.Is(err, errNothingToCompare)
 		}
-		// Only two complete looks in a row can show that a difference is new, or is gone.
+		// Only two consecutive complete rounds can show that a difference is new, or is gone.
 		wasComplete := complete
 		complete = !slices.ContainsFunc(found, func(f finding) bool { return waits(f) && f.key == unreadKey })
 		if wasComplete && complete {
@@ -183,7 +186,7 @@ func compareUntilStable(ctx context.Context, deadline <-chan struct{}, s Subject
 
 const unreadKey = "unread"
 
-// failureFinding is the finding about something that an error has kept from being compared.
+// failureFinding returns the finding for something that could not be compared because of an error.
 func failureFinding(what string, err error) finding {
 	kind := kctlmsg.FindingIncomplete
 	if operr.IsDenied(err) || operr.IsUnsupported(err) {
@@ -192,8 +195,8 @@ func failureFinding(what string, err error) finding {
 	return finding{kind.Finding("not compared: %s: %s", what, operr.Text(err)), unreadKey}
 }
 
-// rowsOf returns one row for each topic that has findings, and one for the findings about no topic.
-// Without any finding it returns one row that says so.
+// rowsOf returns one row for each topic that has findings, and one for the findings that concern no
+// topic. If there are no findings, it returns a single row with the outcome Equal.
 func rowsOf(s Subject, found []finding) (rows []Row) {
 	byTopic, topics := map[string][]finding{}, []string{}
 	for _, f := range found {
@@ -212,7 +215,7 @@ func rowsOf(s Subject, found []finding) (rows []Row) {
 	return rows
 }
 
-// resultOf sums findings up. The gravest come first in its notes, and decide its verdict.
+// resultOf summarizes findings. The most severe come first in the notes, and determine the outcome.
 func resultOf(found []finding) Result {
 	r := Result{Outcome: Equal}
 	for _, grade := range []struct {
@@ -274,8 +277,8 @@ func (j *Job) awaitMirrorTopics(ctx context.Context, wait time.Duration) (uncopi
 	}
 }
 
-// missingTopics returns the selected topics that the mirror does not have. awaited says that a poll
-// may still add a topic or a partition.
+// missingTopics returns the selected topics that the mirror does not have. awaited means that a
+// poll may still add a topic or a partition.
 func (j *Job) missingTopics(source []kmsg.MetadataResponseTopic) (missing []string, awaited bool) {
 	mirrored := j.topicsByName()
 	for _, t := range source {
@@ -326,7 +329,8 @@ func (j Job) topicsByName() map[string]kctlmsg.MirrorTopic {
 	return topics
 }
 
-// missingRows returns a row for each thing that clients will miss here.
+// missingRows returns a row for each resource that clients need, but that the mirror does not copy
+// to the destination.
 func (j Job) missingRows(ctx context.Context) (rows []Row) {
 	resp, err := j.askBroker(ctx, kctlmsg.CompareRequest{Missing: true, Patterns: j.Patterns})
 	if err != nil {

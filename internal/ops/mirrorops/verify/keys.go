@@ -11,12 +11,12 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// Two compacted logs hold different records, and must still give each key the same last value. A
-// key whose last record is on both sides has the same value, so only the other keys are remembered;
+// Two compacted logs hold different records, but must still have the same last value for each key.
+// A key whose last record is in both logs has the same value, so only the other keys are tracked;
 // they are called suspects.
 
-// maxKeys limits how many keys that may differ are remembered for one partition at once. They take
-// up to about 64 MiB.
+// maxKeys limits how many suspects are tracked for one partition at a time. They take up to about
+// 64 MiB.
 const maxKeys = 800_000
 
 // confirmations is the number of passes in which a key must differ before it is reported. A key can
@@ -29,7 +29,7 @@ const confirmations = 3
 type digest [2]uint64
 
 // lastOffsets holds the offset of a key's last value, if there is one, in the source and in the
-// copy.
+// destination.
 type lastOffsets struct{ source, dest int64 }
 
 const none = -1
@@ -93,8 +93,8 @@ func (c *PartitionCheck) compareKeys(ctx context.Context, k *keyTracker) error {
 	}
 }
 
-// dropMatchingKeys forgets the remembered keys whose last values are equal in the source and the
-// copy, or differ for a legitimate reason.
+// dropMatchingKeys drops the suspects whose last values are equal in the source and the
+// destination, or differ for a legitimate reason.
 func (c *PartitionCheck) dropMatchingKeys(ctx context.Context, k *keyTracker) error {
 	for d := range k.suspects.Entries {
 		k.suspects.Entries[d] = lastOffsets{none, none}
@@ -113,7 +113,7 @@ func (c *PartitionCheck) dropMatchingKeys(ctx context.Context, k *keyTracker) er
 	})
 	// A record after the compared range lets compaction remove its key's last value within the
 	// range.
-	var removedSince int64 // offsets that clients have written to the copy, and that have no record now
+	var removedSince int64 // offsets that clients have written to the destination, and that have no record now
 	for _, log := range []rawlog.Log{c.pair.Source, c.pair.Destination} {
 		if len(k.suspects.Entries) == 0 {
 			break
@@ -122,7 +122,7 @@ func (c *PartitionCheck) dropMatchingKeys(ctx context.Context, k *keyTracker) er
 		if err != nil {
 			return err
 		}
-		removedSince = b.Stable - max(c.pair.MirroredTo, b.Start) // the copy comes last, and counts
+		removedSince = b.Stable - max(c.pair.MirroredTo, b.Start) // the last iteration, for the destination, counts
 		err = rawlog.NewCursor(log, c.result.To, b.Stable).Each(ctx, func(r *rawlog.Record) {
 			if r.Offset >= c.pair.MirroredTo {
 				removedSince--
@@ -141,8 +141,8 @@ func (c *PartitionCheck) dropMatchingKeys(ctx context.Context, k *keyTracker) er
 	return nil
 }
 
-// dropKeysDeletedSince forgets the keys that have no value in the copy, because a client may have
-// deleted them after the copying ended, with a tombstone that compaction has removed.
+// dropKeysDeletedSince drops the keys that have no value in the destination, because a client may
+// have deleted them after mirroring ended, with a tombstone that compaction has removed.
 func (c *PartitionCheck) dropKeysDeletedSince(k *keyTracker) {
 	before := len(k.suspects.Entries)
 	maps.DeleteFunc(k.suspects.Entries, func(_ digest, l lastOffsets) bool { return l.dest == none })

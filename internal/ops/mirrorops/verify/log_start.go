@@ -9,24 +9,27 @@ import (
 )
 
 // Two logs can agree in every offset that both hold, and still give a consumer different records.
-// The copy may lack the source's oldest records. Or the source may have deleted a transaction's
-// marker before it was copied: the transaction then stays open in the copy, or the next marker of
-// its producer decides it. This file has the checks that look below the start of one of the logs.
+// The destination may be missing the source's oldest records. Or the source may have deleted a
+// transaction's marker before it was mirrored: the transaction then stays open in the destination,
+// or the next marker of its producer decides its outcome. This file has the checks that look below
+// the log start offset of one of the logs.
 
-// Retention is what the settings of both sides let retention delete. -1 is no limit.
+// Retention describes the records that the settings of both clusters allow retention to delete. -1
+// means no limit.
 type Retention struct {
 	Ms    int64 // records that are older than this
 	Bytes int64 // the oldest records, as long as this many bytes stay
 }
 
-// hasExpired reports whether retention may have deleted a record. It asks for the time anew, since
-// records expire while the logs are read.
+// hasExpired reports whether retention may have deleted a record. It reads the clock at each call,
+// since records expire while the logs are read.
 func (p Pair) hasExpired(r *rawlog.Record) bool {
 	return p.Retention.Ms >= 0 && r.Timestamp < p.Now().UnixMilli()-p.Retention.Ms
 }
 
-// checkDeleted accepts that the copy lacks the source's records up to the offset last only if the
-// source has deleted them since, or if the copy is as large as retention lets it be.
+// checkDeleted handles a destination that is missing the source's records up to the offset last.
+// That is a difference unless the source has deleted them since, or the destination has reached its
+// retention size.
 func (c *PartitionCheck) checkDeleted(ctx context.Context, last int64) error {
 	copied, source, err := c.pair.bounds(ctx)
 	if err != nil || source.Start > last {
@@ -39,8 +42,9 @@ func (c *PartitionCheck) checkDeleted(ctx context.Context, last int64) error {
 	return nil
 }
 
-// fillsRetention reports whether retention.bytes can have moved the copy's start. It never leaves a
-// log smaller than the limit, but compaction may do that afterwards.
+// fillsRetention reports whether retention.bytes can have advanced the destination's log start
+// offset. Retention never leaves a log smaller than the limit, but compaction may do that
+// afterwards.
 func (c *PartitionCheck) fillsRetention(ctx context.Context, copied rawlog.Bounds) (bool, error) {
 	limit := c.pair.Retention.Bytes
 	if limit < 0 || c.pair.Compacted {
@@ -52,15 +56,16 @@ func (c *PartitionCheck) fillsRetention(ctx context.Context, copied rawlog.Bound
 		if err != nil {
 			return false, fmt.Errorf("the destination: %w", err)
 		}
-		if r == nil { // the records behind an open transaction cannot be read, and may fill the rest
+		if r == nil { // the records after an open transaction cannot be read, and may make up the rest
 			return in.Bytes >= limit || in.Start > copied.Start || copied.Stable < copied.End, nil
 		}
 	}
 	return true, nil
 }
 
-// checkOlderTransactions reads the records that only the copy still has, and names the transactions
-// that were open where the copy has a gap. Their markers may have been in that gap.
+// checkOlderTransactions reads the records that only the destination still has, and reports the
+// transactions that were open where the destination has a gap. Their markers may have been in that
+// gap.
 func (c *PartitionCheck) checkOlderTransactions(ctx context.Context) error {
 	copied, err := c.pair.Destination.Bounds(ctx)
 	if err != nil {
@@ -95,8 +100,8 @@ func (c *PartitionCheck) checkOlderTransactions(ctx context.Context) error {
 	return nil
 }
 
-// checkOpenTransactions reports a transaction that is open in the copy although the copy has all
-// that the source held when that transaction was over there.
+// checkOpenTransactions reports a transaction that is open in the destination, although the
+// destination has everything that the source held when the transaction had ended there.
 func (c *PartitionCheck) checkOpenTransactions(ctx context.Context) error {
 	// While a transaction is open below the log start, the last stable offset is the log start.
 	if c.source.Stable <= c.source.Start && c.source.Stable < c.source.End {

@@ -16,16 +16,18 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// The copy of an offset is always a few seconds old, so it never equals that of a group which keeps
-// committing. It is right once it has reached the offset that the source had in the first look. An
-// offset that a client has committed here may differ while the group has members here.
+// A mirrored offset is always a few seconds old, so it never equals the source's offset of a group
+// that keeps committing. It counts as correct once it has reached the offset that the source had in
+// the first round. An offset that a client has committed in the destination may differ while the
+// group has members there.
 
 // offsetCheck compares the offsets of groups in the mirror's topics.
 type offsetCheck struct {
 	Job
 	topics map[string]kctlmsg.MirrorTopic
 	first  map[groupPartition]int64 // the source's offsets when they were first seen
-	// heldByRecords says that a look has found a source's offset beyond a running copy's records.
+	// heldByRecords means that a round has found a source offset beyond the records that a running
+	// mirror has copied so far.
 	heldByRecords bool
 }
 
@@ -48,7 +50,7 @@ func (c *offsetCheck) compare(ctx context.Context) (found []finding, _ error) {
 	if !c.mirrorsGroups() {
 		return nil, errNothingToCompare
 	}
-	// This cluster is read first. In the other order, a copied offset could seem to be ahead.
+	// The destination is read first. In the other order, a mirrored offset could seem to be ahead.
 	here, err := c.localGroups(ctx)
 	if err != nil {
 		return nil, err
@@ -76,7 +78,7 @@ func (c *offsetCheck) compare(ctx context.Context) (found []finding, _ error) {
 		switch ours, theirs := here[name], source.Group(name); {
 		case theirs.Denied():
 			f := missingPermission(what, "Describe on the group")
-			if slices.Contains(named, name) { // the mirror was told to copy this very group
+			if slices.Contains(named, name) { // the mirror's settings name this group explicitly
 				f.Kind = kctlmsg.FindingIncomplete
 			}
 			found = append(found, f)
@@ -91,8 +93,8 @@ func (c *offsetCheck) compare(ctx context.Context) (found []finding, _ error) {
 	return found, nil
 }
 
-// readSource reads the source's groups, and has the source confirm it if it lacks an offset that
-// the mirror manages here.
+// readSource reads the source's groups. If an offset that the mirror manages in the destination is
+// missing there, it has the source confirm the absence.
 func (c *offsetCheck) readSource(ctx context.Context, here map[string]localGroup) (sourcecluster.Groups, error) {
 	q, managed, topics := c.groupQuery(), map[string][]group.TopicPartition{}, map[string]uuid.UUID{}
 	for name, g := range here {
@@ -113,7 +115,7 @@ func (c *offsetCheck) readSource(ctx context.Context, here map[string]localGroup
 		return !q.CanConfirmAbsent(source, g) || !slices.ContainsFunc(managed[g.ID], isMissing)
 	})
 	err = c.askSource(ctx, func(ctx context.Context) (err error) {
-		if !q.ListsAllByName() { // a verdict, unlike a copy, must also doubt the permission on a prefix
+		if !q.ListsAllByName() { // unlike mirroring, verification cannot trust the permission on a prefix
 			source.Hidden, err = sourcecluster.HidesGroups(ctx, c.Source.Kafka)
 		}
 		return cmp.Or(err, q.ConfirmAbsent(ctx, c.Source.Kafka, unconfirmed, topics))
@@ -127,7 +129,7 @@ func (c *offsetCheck) compareGroup(name string, source *sourcecluster.Group, her
 	for tp := range source.Offsets {
 		partitions[ops.TopicPartition(tp)] = 0
 	}
-	movedIn := map[string]bool{} // the topics in which a client has committed here
+	movedIn := map[string]bool{} // the topics in which a client has committed in the destination
 	for tp, lag := range here.offsets {
 		partitions[tp] = 0
 		movedIn[tp.Topic] = movedIn[tp.Topic] || localOffset(lag, c.topics[tp.Topic]).CommittedLocally()
@@ -168,15 +170,15 @@ type offsetPair struct {
 	topic kctlmsg.MirrorTopic
 
 	atSource      mirror.Fact[mirror.Position]
-	source, first int64 // the source's offset now, and in the first look
+	source, first int64 // the source's offset now, and in the first round
 	readsAtSource bool  // the group has offsets in the topic at the source
 	sourceBusy    bool  // the group has members at the source
-	wasAtSource   bool  // the source has once copied the group's offsets from here
+	wasAtSource   bool  // the source has once mirrored the group's offsets from the destination
 
 	local     mirror.LocalOffset
 	end       int64 // the offset past which the mirror copies no group's offset; -1: unknown
-	inUse     bool  // the group has members here
-	movedHere bool  // it has members here, or a client has committed here in this topic
+	inUse     bool  // the group has members in the destination
+	movedHere bool  // it has members in the destination, or a client has committed there in this topic
 }
 
 func localOffset(lag kctlmsg.GroupLag, topic kctlmsg.MirrorTopic) mirror.LocalOffset {
@@ -216,7 +218,7 @@ func (o offsetPair) evaluate() kctlmsg.MirrorFinding {
 
 func (o offsetPair) isBeyondMirrored() bool { return o.end >= 0 && o.source > o.end }
 
-// evaluateLocalOnly judges an offset that the source does not have.
+// evaluateLocalOnly evaluates an offset that the source does not have.
 func (o offsetPair) evaluateLocalOnly() kctlmsg.MirrorFinding {
 	unconfirmed := mirror.LocalOnlyOffset{Confirmed: true, CopiedFromHere: o.wasAtSource}
 	switch {
@@ -231,8 +233,9 @@ func (o offsetPair) evaluateLocalOnly() kctlmsg.MirrorFinding {
 		"; cannot confirm that the source has no offset: "+o.atSource.Err().Error())
 }
 
-// evaluateEnded judges unequal offsets in a topic whose copy has ended. They are a difference only if
-// no client has changed the offset here, and the clients have not gone back to the source.
+// evaluateEnded evaluates unequal offsets in a topic whose mirroring has ended. They are a
+// difference only if no client has changed the offset in the destination, and the clients have not
+// failed back to the source.
 func (o offsetPair) evaluateEnded() kctlmsg.MirrorFinding {
 	switch {
 	case o.local.Offset > o.source:

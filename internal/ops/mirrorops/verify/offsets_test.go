@@ -31,7 +31,7 @@ func TestGroupOffsetFindings(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		topic  kctlmsg.MirrorTopic
-		source []int64 // in each look
+		source []int64 // in each round
 		here   kctlmsg.GroupLag
 		want   kctlmsg.FindingKind
 	}{

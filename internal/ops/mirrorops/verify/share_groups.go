@@ -11,8 +11,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// checkProcessedRecords finds the jobs that this cluster's share groups have finished above their
-// start offsets. The way back can give the source only those offsets.
+// checkProcessedRecords finds the records that the destination's share groups have processed above
+// their start offsets. A failback can transfer only the start offsets, so the source would deliver
+// those records again.
 func (j Job) checkProcessedRecords(ctx context.Context) []finding {
 	var groups sourcecluster.Groups
 	if err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {

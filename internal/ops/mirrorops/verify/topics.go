@@ -16,22 +16,22 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// workers is how many partitions are compared at once.
+// workers is how many partitions are compared concurrently.
 const workers = 4
 
-// Row is the result of a partition's records, or of another subject. Partition is -1 for a topic
-// that could not be opened, and for the other subjects. Topic is "" if the row is about no one
-// topic.
+// Row is the result for a partition's records, or for another subject. Partition is -1 for a topic
+// that could not be opened, and for the other subjects. Topic is "" if the row is not about a
+// single topic.
 type Row struct {
 	ops.TopicPartition
 	Subject Subject
 	Result
-	Missing []kctlmsg.MissingItem // the one entry of a row with that verdict
+	Missing []kctlmsg.MissingItem // has one entry if the outcome is Missing
 	check   *PartitionCheck
 }
 
-// compareTopics compares all partitions of some topics. For up to wait, it lets the copy catch up
-// with what the source held at the start.
+// compareTopics compares all partitions of some topics. It waits up to wait for the destination to
+// catch up with what the source held at the beginning.
 func compareTopics(ctx context.Context, sides rawlog.Clusters, topics []kctlmsg.MirrorTopic, wait time.Duration) []Row {
 	planned := make([][]Row, len(topics))
 	tasks.Each(2*workers, len(topics), func(i int) { planned[i] = planTopic(ctx, sides, topics[i]) })
@@ -77,7 +77,7 @@ func planTopic(ctx context.Context, sides rawlog.Clusters, status kctlmsg.Mirror
 	for _, local := range t.Local[min(len(t.Source), len(t.Local)):] {
 		row := notCompared(t.Name, local.Partition, errors.New("the source has no such partition"))
 		if mirrorops.HasEnded(status.State) {
-			row.Outcome = Empty // it was added here, after the copying
+			row.Outcome = Empty // it was added in the destination after mirroring ended
 		}
 		rows = append(rows, row)
 	}
@@ -105,8 +105,9 @@ func planPartition(ctx context.Context, t rawlog.Topic, i int, now func() time.T
 	})
 }
 
-// commonRetention returns what the retention of each side would delete. Records that only the
-// copy's retention deletes are lost to the clients that move.
+// commonRetention returns the limits beyond which the retention of both clusters would delete
+// records. Records that only the destination's retention deletes are lost to the clients that
+// migrate.
 func commonRetention(sides ...map[string]ops.ConfigRow) Retention {
 	longest := func(setting string) (limit int64) {
 		for _, settings := range sides {

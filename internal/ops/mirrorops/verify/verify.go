@@ -1,9 +1,11 @@
-// Package verify compares a mirror's copies with their source: the records, the settings of topics,
-// the offsets and settings of groups, the ACLs and the quotas.
+// Package verify compares the destination cluster of a mirror with its source: the records, the
+// settings of topics, the offsets and settings of groups, the ACLs and the quotas. Job runs the
+// whole comparison, and a PartitionCheck compares the records of one partition.
 //
-// Both logs may be written, trimmed and compacted meanwhile. So the range is fixed first, the logs
-// are read side by side, and a record that only one side has needs an explanation: the other log
-// starts behind it, or compaction has replaced it. Whatever was not compared is counted and named.
+// Both logs may be written, trimmed and compacted meanwhile. So the offset range is fixed first,
+// and the logs are read side by side. A record that only one log has is a difference, unless the
+// other log starts after it or compaction has replaced it. Whatever was not compared is counted and
+// reported.
 package verify
 
 import (
@@ -19,42 +21,43 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// Outcome is the outcome for a partition or another subject.
+// Outcome is the result of comparing a partition or another subject.
 type Outcome string
 
-// The verdicts.
+// The outcomes.
 const (
-	Equal      Outcome = "equal"      // all that both logs hold of the range
+	Equal      Outcome = "equal"      // in the part of the range that both logs hold
 	Empty      Outcome = "empty"      // no record is on both sides, and none is missing
 	Incomplete Outcome = "incomplete" // no difference so far, but a part could not be compared
 	Different  Outcome = "different"
-	Unknown    Outcome = "unknown" // the login or the brokers allow no comparison; never for records
-	Missing    Outcome = "missing" // no mirror copies it, and clients will miss it
+	Unknown    Outcome = "unknown" // not permitted or not supported; never for records
+	Missing    Outcome = "missing" // not mirrored, although clients need it
 )
 
-// Pair is a partition in the source cluster together with its copy.
+// Pair is a partition in the source cluster together with its mirror partition in the destination.
 type Pair struct {
 	Source, Destination rawlog.Log
 	Compacted           bool // on either side
-	// MirroredTo is the offset at which the copying ended, or rawlog.StillMirroring.
+	// MirroredTo is the offset at which mirroring ended, or rawlog.StillMirroring.
 	MirroredTo int64
-	// Returned says that the source's records from MirroredTo on came from the copy.
+	// Returned means that a failback has sent the source its records from MirroredTo on.
 	Returned bool
-	// Retention says which records the copy may have deleted a moment before the source does.
+	// Retention describes the records that the destination may have deleted shortly before the
+	// source does.
 	Retention Retention
 	Now       func() time.Time
 	// Failure is why the mirror has stopped copying the partition; "" if it has not.
 	Failure string
 }
 
-// Result says what was compared, and what was not.
+// Result describes what was compared, and what was not.
 type Result struct {
 	Outcome     Outcome
 	From, To    int64 // the offsets that were compared
 	Records     int64 // on both sides, and equal
 	Differences int64
 	Compacted   int64 // records that compaction has removed from one side
-	Trimmed     int64 // records of the source that the copy has deleted, or the reverse
+	Trimmed     int64 // records that retention or a trim has deleted from one side
 	Remaining   int64 // offsets of the source from To on that were to be compared
 	Notes       []string
 }
@@ -68,15 +71,15 @@ type PartitionCheck struct {
 	maxKeys   int
 	source    rawlog.Bounds // when the comparison was planned
 	target    int64         // the end of what is to be compared
-	uncertain bool          // the outcome of a transaction in the copy is unknown
+	uncertain bool          // the outcome of a transaction in the destination is unknown
 	result    Result
 }
 
 // PlanCheck prepares the comparison of a partition. The range to compare is all that the source holds
 // now.
 func PlanCheck(ctx context.Context, p Pair) (*PartitionCheck, error) {
-	// The copy's offsets are read before the source's. In the other order, the copy could seem to
-	// be ahead of a healthy source.
+	// The destination's offsets are read before the source's. In the other order, the destination
+	// could seem to be ahead of a healthy source.
 	copied, source, err := p.bounds(ctx)
 	if err != nil {
 		return nil, err
@@ -107,8 +110,8 @@ func (p Pair) bounds(ctx context.Context) (copied, source rawlog.Bounds, err err
 	return copied, source, nil
 }
 
-// Run compares the two logs. It waits for the copy to catch up and for open transactions to end,
-// until the channel deadline is closed.
+// Run compares the two logs. It waits for the destination to catch up and for open transactions to
+// end, until the channel deadline is closed.
 func (c *PartitionCheck) Run(ctx context.Context, deadline <-chan struct{}) Result {
 	r := &c.result
 	err := c.awaitReadableRange(ctx, deadline)
@@ -140,7 +143,7 @@ func (c *PartitionCheck) Run(ctx context.Context, deadline <-chan struct{}) Resu
 }
 
 // awaitReadableRange sets From and To to the offset range that can be read in both the source and
-// the copy.
+// the destination.
 func (c *PartitionCheck) awaitReadableRange(ctx context.Context, deadline <-chan struct{}) error {
 	r := &c.result
 	r.From = min(c.source.Start, c.target)
@@ -166,7 +169,7 @@ func (c *PartitionCheck) awaitReadableRange(ctx context.Context, deadline <-chan
 
 func (c *PartitionCheck) compare(ctx context.Context) error {
 	r, keys := &c.result, newKeyTracker(c.maxKeys)
-	var early, lastEarly int64 // records that the copy has deleted too early, and the last of them
+	var early, lastEarly int64 // records that the destination has deleted too early, and the last of them
 	start, err := c.walkBothLogs(ctx, func(s step) {
 		one := s.anyRecord()
 		switch {
@@ -174,7 +177,7 @@ func (c *PartitionCheck) compare(ctx context.Context) error {
 			c.compareRecords(s.source, s.dest)
 		case s.trimmed:
 			r.Trimmed++
-			// Once the copy has ended, its clients may trim it.
+			// Once mirroring has ended, clients may trim the destination.
 			if s.dest == nil && c.pair.MirroredTo == rawlog.StillMirroring && !c.pair.hasExpired(one) {
 				early, lastEarly = early+1, one.Offset
 			}
@@ -235,10 +238,10 @@ func (c *PartitionCheck) note(format string, args ...any) {
 	c.result.Notes = append(c.result.Notes, fmt.Sprintf(format, args...))
 }
 
-// step is an offset at which the source, the copy or both have a record.
+// step is an offset at which the source, the destination or both have a record.
 type step struct {
 	source, dest *rawlog.Record
-	trimmed      bool // the side without a record starts behind this offset
+	trimmed      bool // the log without a record starts after this offset
 }
 
 func (s step) anyRecord() *rawlog.Record { return cmp.Or(s.source, s.dest) }
@@ -262,7 +265,7 @@ func (s *side) advance(ctx context.Context) (err error) {
 	}
 }
 
-// walkBothLogs reads the compared range from the source and the copy, in the order of offsets. It
+// walkBothLogs reads the compared range from the source and the destination, in offset order. It
 // returns the highest log start offset that it has seen.
 func (c *PartitionCheck) walkBothLogs(ctx context.Context, visit func(step)) (start int64, err error) {
 	source := side{name: "the source", cursor: rawlog.NewCursor(c.pair.Source, c.result.From, c.result.To)}

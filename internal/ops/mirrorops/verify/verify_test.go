@@ -46,8 +46,8 @@ func once(l *rawlogtest.Log, at int64, change func()) {
 	}
 }
 
-// `verify` calls nothing equal that it did not compare, while both sides are written, trimmed and
-// compacted.
+// `verify` never reports records as equal that it did not compare, even while both logs are
+// written, trimmed and compacted.
 func TestPartitionComparisonOutcomes(t *testing.T) {
 	compacted := func(l logs) { l.pair.Compacted = true }
 	const six = "a=1 b=1 c=1 d=1 e=1 f=1"

@@ -1,4 +1,4 @@
-// Package recordtest has records for tests, and compares them.
+// Package recordtest provides sample records and schemas for tests, and a way to compare records.
 package recordtest
 
 import (
@@ -13,7 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// SameRecord compares what a line of json carries; nil and empty differ, as they do on the wire.
+// SameRecord compares the fields that a JSON line carries, and returns a description of the
+// difference or "". Nil and empty differ, as they do on the wire.
 func SameRecord(want, got *kgo.Record) string {
 	same := func(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
 	headers := slices.EqualFunc(want.Headers, got.Headers, func(a, b kgo.RecordHeader) bool {
@@ -32,7 +33,7 @@ func SameRecord(want, got *kgo.Record) string {
 	return cmp.Diff(of(want), of(got)) + "differ"
 }
 
-// Samples are values that a careless encoding loses.
+// Samples are byte strings that a careless encoding would not preserve.
 var Samples = [][]byte{
 	nil,
 	{},
@@ -52,7 +53,8 @@ var Samples = [][]byte{
 // DeeplyNested is JSON nested just below the decoder's limit.
 var DeeplyNested = append(bytes.Repeat([]byte("["), 9999), bytes.Repeat([]byte("]"), 9999)...)
 
-// RandomRecord has null, empty, text, json and binary in every place, and headers with equal names.
+// RandomRecord returns a record whose key, value and headers can each be null, empty, text, JSON or
+// binary. Headers may have equal names.
 func RandomRecord(rng *rand.Rand) *kgo.Record {
 	r := &kgo.Record{
 		Topic: "t", Partition: rng.Int32N(3), Key: randomBytes(rng), Value: randomBytes(rng),

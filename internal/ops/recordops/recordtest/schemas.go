@@ -1,6 +1,6 @@
 package recordtest
 
-// Example is a schema, and JSON that it decodes to exactly.
+// Example is a schema, and a JSON value that round-trips through it exactly.
 type Example struct{ Type, Schema, Message, JSON string }
 
 // Examples has one order in each format. The ids have more digits than a float keeps.

@@ -1,5 +1,5 @@
-// Package compare tracks the state of one comparison of two recursive schemas: the pairs of types
-// that are already decided, and the steps that are left.
+// Package compare tracks the state of one compatibility check between two recursive schemas. It
+// caches the result for each pair of types and enforces the step limit.
 package compare
 
 import (
@@ -8,21 +8,24 @@ import (
 	"github.com/karstlog/karst/internal/schema"
 )
 
-// maxDepth bounds the stack. References can chain types far beyond the nesting of any one text.
+// maxDepth limits the recursion depth. References can chain types far beyond the nesting of any one
+// text.
 const maxDepth = 5000
 
-// Incompatibilities lists incompatibilities. Their paths are relative to the pair of types for which they
-// are returned.
+// Incompatibilities is a list of incompatibilities. Their paths are relative to the pair of types
+// for which they are returned.
 type Incompatibilities = []schema.Incompatibility
 
-// State is one comparison of schemas whose parts have the type N. The zero value is ready.
+// State is the state of one comparison of schemas whose nodes have the type N. The zero value is
+// ready to use.
 //
-// A pair under comparison counts as compatible. So a refusal is final, but a success may rest on
-// that assumption, and it is forgotten when a pair that was open at the time is refused. Otherwise
-// a union's second branch could pass on what its first branch had only assumed.
+// A pair that is still being compared is assumed to be compatible. An incompatibility is therefore
+// final, but a success may depend on that assumption. It is discarded when a pair that was in
+// progress at the time turns out to be incompatible. Otherwise a union's second branch could pass
+// because of what its first branch had only assumed.
 type State[N comparable] struct {
 	results map[[2]N]Incompatibilities
-	passed  [][2]N // the pairs in known that are open or have passed, oldest first
+	passed  [][2]N // pairs in results that are in progress or compatible, oldest first
 	steps   int
 	depth   int
 }
@@ -55,21 +58,21 @@ func (r *State[N]) CheckPair(reader, writer N, check func() Incompatibilities) I
 	return r.results[pair]
 }
 
-// AddSteps counts steps against the limit of the comparison, and reports whether the comparison may go
-// on.
+// AddSteps counts steps against the limit of the comparison, and reports whether the comparison may
+// continue.
 func (r *State[N]) AddSteps(steps int) bool {
 	r.steps += steps
 	return r.steps <= schema.MaxSteps
 }
 
-// Reject returns one incompatibility of the pair that is being compared.
+// Reject returns one incompatibility for the pair that is being compared.
 func (r *State[N]) Reject(rule, format string, args ...any) Incompatibilities {
-	r.AddSteps(4) // account for the refusal's memory
+	r.AddSteps(4) // account for the result's memory
 	return Incompatibilities{{Rule: rule, Message: fmt.Sprintf(format, args...)}}
 }
 
-// Add appends the refusals that were found in a part of the schema, and prefixes their paths with
-// step.
+// Add appends the incompatibilities that were found in a part of the schema, and prefixes their
+// paths with step.
 func (r *State[N]) Add(to Incompatibilities, step string, found Incompatibilities) Incompatibilities {
 	for _, inc := range found {
 		if len(to) == schema.MaxIncompatibilities {
@@ -90,7 +93,7 @@ func (r *State[N]) Result(root string, found Incompatibilities) (Incompatibiliti
 	return r.Add(nil, root, found), nil
 }
 
-// Warnings turns the result of a comparison into that of schema.WarningChecker.
+// Warnings converts the result of a comparison into the list that a schema.WarningChecker returns.
 func Warnings(found Incompatibilities, err error) (warnings []string) {
 	if err != nil {
 		return []string{"the check for warnings did not finish: " + err.Error()}

@@ -23,7 +23,7 @@ func (v *Value) Decimal() Decimal {
 		d.Sign = -1
 	}
 	if e := strings.IndexAny(text, "eE"); e >= 0 {
-		d.Exponent, _ = strconv.ParseInt(text[e+1:], 10, 48) // out of range gives the nearest
+		d.Exponent, _ = strconv.ParseInt(text[e+1:], 10, 48) // clamped if out of range
 		text = text[:e]
 	}
 	whole, fraction, _ := strings.Cut(text, ".")

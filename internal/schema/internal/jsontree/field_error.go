@@ -6,24 +6,24 @@ import (
 	"strings"
 )
 
-// FieldError says which part of a record is wrong. It is immutable; each caller that returns it makes a
-// copy with a longer path.
+// FieldError describes an invalid part of a record, with its path. It is immutable; each caller
+// that passes it up creates a new one with a longer path.
 type FieldError struct {
-	text  string // the message, or with inner one step of the path
+	text  string // the message, or one path element if inner is set
 	inner *FieldError
 }
 
-// Errorf returns a fault of the current value.
+// Errorf returns an error for the current value.
 func Errorf(format string, args ...any) *FieldError {
 	return &FieldError{text: fmt.Sprintf(format, args...)}
 }
 
-// InField prefixes the fault's path with the name of an object's member.
+// InField prefixes the error's path with the name of an object member.
 func (f *FieldError) InField(name string) *FieldError {
 	return &FieldError{text: "." + Truncate(name), inner: f}
 }
 
-// AtIndex prefixes the fault's path with an array index.
+// AtIndex prefixes the error's path with an array index.
 func (f *FieldError) AtIndex(index int) *FieldError {
 	return &FieldError{text: "[" + strconv.Itoa(index) + "]", inner: f}
 }
@@ -36,7 +36,7 @@ func (f *FieldError) Depth() (n int) {
 	return n
 }
 
-// Err returns f as an error, and nil for no fault.
+// Err converts f to an error. It returns nil if f is nil.
 func (f *FieldError) Err() error {
 	if f == nil {
 		return nil

@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/internal/util/javanum"
 )
 
-// ParseAsJackson reads a record as Java's Jackson does by default. A number that is not written as
-// an integer becomes a double. Half a surrogate pair stays, as the three bytes that UTF-8 would
-// give it.
+// ParseAsJackson parses a record as Java's Jackson library does by default. A number that is not
+// written as an integer becomes a double. An unpaired surrogate is preserved as the three bytes
+// that UTF-8 would give it.
 func ParseAsJackson(text []byte) (*Value, error) {
 	return (&parser{jackson: true}).parse(text, MaxRecordDepth)
 }
@@ -53,7 +53,7 @@ func jacksonString(s string) string {
 	return string(b)
 }
 
-// UTF16 returns the UTF-16 of a text from ParseAsJackson.
+// UTF16 returns the UTF-16 code units of a string from ParseAsJackson.
 func UTF16(s string) []uint16 {
 	chars := make([]uint16, 0, len(s))
 	for s != "" {
@@ -67,7 +67,8 @@ func UTF16(s string) []uint16 {
 	return chars
 }
 
-// JacksonBytes prints v as Jackson does into bytes, where it escapes all surrogates.
+// JacksonBytes prints v as Jackson does when it writes to a byte stream, with all surrogates
+// escaped.
 func (v *Value) JacksonBytes() (b []byte) {
 	for _, c := range UTF16(string(v.Append(nil, AsGiven))) {
 		if utf16.IsSurrogate(rune(c)) {

@@ -1,5 +1,6 @@
-// Package jsontree holds JSON with its members in order and its numbers as they were written,
-// which encoding/json's maps and floats lose. Schemas and records both need that.
+// Package jsontree represents JSON as a tree that preserves the order of members and the original
+// text of numbers, both of which encoding/json's maps and floats lose. Schemas and records both
+// need that.
 package jsontree
 
 import (
@@ -32,16 +33,16 @@ func (k Kind) String() string {
 }
 
 const (
-	// MaxRecordDepth bounds the nesting of a record, which a recursive schema leaves open.
+	// MaxRecordDepth limits the nesting of a record, which a recursive schema does not limit.
 	MaxRecordDepth = 2000
-	// maxNumberBytes keeps arithmetic on a number quick.
+	// maxNumberBytes limits the length of a number, which keeps arithmetic on it fast.
 	maxNumberBytes = 2000
 )
 
 // Value is one JSON value.
 type Value struct {
 	Kind  Kind
-	Name  string  // of a member of an object
+	Name  string  // the key, if this is an object member
 	Text  string  // a string's content, or the literal of null, a boolean or a number
 	Items []Value // an array's items or an object's members; no name occurs twice
 }
@@ -78,10 +79,11 @@ func (v *Value) Strings() ([]string, bool) {
 	return list, v.Kind == Array
 }
 
-// Parse reads one value. Of two members with one name, the later counts.
+// Parse parses one JSON value. If an object has duplicate keys, the last value wins.
 func Parse(text []byte, maxDepth int) (*Value, error) { return new(parser).parse(text, maxDepth) }
 
-// ParseStrict reads a record, and refuses it if Parse would drop a value.
+// ParseStrict parses a record, and rejects duplicate keys with different values, one of which Parse
+// would drop.
 func ParseStrict(text []byte) (*Value, error) {
 	return (&parser{strict: true}).parse(text, MaxRecordDepth)
 }
@@ -96,7 +98,7 @@ func (p *parser) parse(text []byte, maxDepth int) (*Value, error) {
 	return &v, p.err
 }
 
-// Check says why a text is not JSON, and builds no tree.
+// Check returns an error if text is not valid JSON. It does not build a tree.
 func Check(text []byte, maxDepth int) error {
 	if !utf8.Valid(text) {
 		return errors.New("not valid JSON: the text is not UTF-8")

@@ -12,8 +12,8 @@ type Style uint8
 // The styles.
 const (
 	AsGiven   Style = iota
-	Sorted          // members by name
-	Canonical       // members by name, and one spelling for equal numbers: equal values print alike
+	Sorted          // members sorted by name
+	Canonical       // sorted, with canonical numbers: equal values print identically
 )
 
 // Append prints v.
@@ -77,7 +77,7 @@ func AppendString(b []byte, s string) []byte {
 	return append(b, '"')
 }
 
-// Summary shows a value in a message.
+// Summary returns a short description of v for an error message.
 func (v *Value) Summary() string {
 	switch v.Kind {
 	case Array, Object:
@@ -88,10 +88,10 @@ func (v *Value) Summary() string {
 	return Truncate(v.Text)
 }
 
-// Quote shows a user's text in a message.
+// Quote truncates and quotes user input for an error message.
 func Quote(s string) string { return strconv.Quote(Truncate(s)) }
 
-// Truncate shortens a user's text for a message.
+// Truncate shortens user input for an error message.
 func Truncate(s string) string {
 	const limit = 120
 	if len(s) <= limit {
@@ -100,8 +100,8 @@ func Truncate(s string) string {
 	return strings.ToValidUTF8(s[:limit], "") + "..."
 }
 
-// AppendIndented prints v for people. Below the first two levels, what fits on a line stays on it,
-// so that a comparison of two texts shows one line for one field.
+// AppendIndented pretty-prints v. Below the first two levels, a value that fits on one line is not
+// broken up, so that a diff of two texts shows one line per field.
 func (v *Value) AppendIndented(b []byte, depth int) []byte {
 	const width, maxBytes = 100, 4 << 20 // indentation could make a deep text a hundred times longer
 	if len(v.Items) == 0 || len(b) > maxBytes || depth >= 2 && v.columnsLeft(width-2*depth) >= 0 {

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/internal/util/timeparse"
 )
 
-// Time reads a string as a time. It is not exact if the text is finer than nanoseconds.
+// Time parses a string as a time. exact is false if the text has sub-nanosecond precision.
 func (v *Value) Time() (t time.Time, exact bool, err error) {
 	t, err = timeparse.Date(v.Text)
 	rest := v.Text[strings.LastIndexAny(v.Text, ".,")+1:]

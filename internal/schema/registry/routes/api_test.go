@@ -106,7 +106,7 @@ func TestEqualSchemasShareOneID(t *testing.T) {
 	r.register("a", swapped, 1, 1)
 	r.want("GET /schemas/ids/1/schema?format=serialized", "C…") // a descriptor begins with its field 1
 
-	// One text is two schemas in two formats, though the GUID is the same.
+	// The same text in two formats is two different schemas, although the GUID is the same.
 	const both = `{"type":"array","items":{"type":"array","items":{"type":"string","title":"t"}}}`
 	r.register("avro", body(both), 1, 2)
 	r.register("json", body(both, `"schemaType":"JSON"`), 1, 3)
@@ -138,7 +138,8 @@ func TestReferences(t *testing.T) {
 
 func TestCompatibilityLevels(t *testing.T) {
 	for level, want := range map[string][3]bool{
-		// Whether it takes a required field, a removal, and a type that conflicts with version 1.
+		// Whether the level accepts a new required field, a removal, and a type that conflicts with
+		// version 1.
 		"BACKWARD": {false, true, true}, "BACKWARD_TRANSITIVE": {false, true, false},
 		"FORWARD": {true, false, true}, "FORWARD_TRANSITIVE": {true, false, false},
 		"FULL": {false, false, true}, "FULL_TRANSITIVE": {false, false, false}, "NONE": {true, true, true},

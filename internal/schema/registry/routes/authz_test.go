@@ -18,14 +18,15 @@ func on(op state.Operation, topic string) state.Permission {
 	return state.Permission{Operation: op, Topic: topic}
 }
 
-// Every route has a row. The row's right alone is enough, and all other rights together are not.
+// Every route has a row. The row's permission alone is sufficient, and all other permissions
+// together are not.
 func TestEveryRouteChecksItsPermission(t *testing.T) {
 	describe, configure, alter := on(state.Describe, "t"), on(state.AlterConfigs, "t"), on(state.Alter, "")
 	const level, readOnly = `{"compatibility":"NONE"}`, `{"mode":"READONLY"}`
 	type row struct {
-		need    state.Permission // none: every user may call it
+		need    state.Permission // zero: every user may call it
 		body    string
-		without string // the answer of a filtered list
+		without string // a list's response without the permission
 	}
 	rows := map[string]row{
 		"GET ": {}, "POST ": {}, "GET schemas/types": {}, "GET v1/metadata/id": {}, "GET config": {}, "GET mode": {},

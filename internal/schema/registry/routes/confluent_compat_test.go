@@ -78,7 +78,7 @@ func TestUnsafeSchemaChangeIsRejectedOrCausesWarning(t *testing.T) {
 			precision, scale))
 	}
 	stamp := func(unit string) string { return "{'type':'long','logicalType':'timestamp-" + unit + "'}" }
-	for _, c := range [][4]string{ // format, old, new, answer
+	for _, c := range [][4]string{ // format, old, new, response
 		{"AVRO", record("R", "f:int", "g:int"), oneField("'int','aliases':['g']"), rejects + "AMBIGUOUS_FIELD at R.f"},
 		{"AVRO", record("R", "g:int", "h:int"), oneField("'int','aliases':['g','h']"), rejects + "AMBIGUOUS_FIELD"},
 		{"AVRO", record("R", "f:int"), oneField("'int','aliases':['f','g']"), passes},

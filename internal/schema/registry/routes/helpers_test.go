@@ -19,7 +19,7 @@ type registry struct {
 	state       *state.State
 	log         []state.Record
 	may         func(state.Permission) bool
-	retryWrites bool // each change is sent again, as after a lost answer
+	retryWrites bool // each change is sent twice, as after a lost response
 
 	warned []string
 }
@@ -58,7 +58,7 @@ func (r *registry) Write(_ context.Context, c state.Change) (state.Result, error
 	return jsonRoundTrip(r.t, d.Result), err
 }
 
-// jsonRoundTrip does to a value what the call between brokers does.
+// jsonRoundTrip encodes and decodes a value, as a call between brokers does.
 func jsonRoundTrip[T any](t testing.TB, v T) (arrived T) {
 	if err := json.Unmarshal(state.JSON(v), &arrived); err != nil {
 		t.Fatal(err)
@@ -71,7 +71,7 @@ func (r *registry) append(records ...state.Record) {
 	r.state.Apply(records...)
 }
 
-// appendForeign appends a record as another registry would. No value is a tombstone.
+// appendForeign appends a record as another registry would. An empty value is a tombstone.
 func (r *registry) appendForeign(key, value string) {
 	record := state.Record{Key: []byte(key)}
 	if value != "" {
@@ -80,14 +80,14 @@ func (r *registry) appendForeign(key, value string) {
 	r.append(record)
 }
 
-// appendForeignSchema appends a version of an Avro schema, with the key as Redpanda spells it.
+// appendForeignSchema appends a version of an Avro schema, with the key encoded as Redpanda does.
 func (r *registry) appendForeignSchema(subject string, version, id int, text string) {
 	r.appendForeign(fmt.Sprintf(`{"keytype":"SCHEMA","seq":%d,"node":0,"subject":%q,"version":%d,"magic":1}`,
 		len(r.log), subject, version),
 		fmt.Sprintf(`{"subject":%q,"version":%d,"id":%d,"schema":%q,"deleted":false}`, subject, version, id, text))
 }
 
-// compact cleans the first n records, tombstones included, and then restarts.
+// compact compacts the first n records, removing tombstones too, and then reloads the state.
 func (r *registry) compact(n int) {
 	var kept []state.Record
 	seen := map[string]bool{}
@@ -102,15 +102,15 @@ func (r *registry) compact(n int) {
 	r.state.Apply(r.log...)
 }
 
-// call takes "METHOD URI BODY".
+// call makes a request, which is given as "METHOD URI BODY".
 func (r *registry) call(line string) Response {
 	method, rest, _ := strings.Cut(line, " ")
 	uri, body, _ := strings.Cut(rest, " ")
 	return Serve(context.Background(), r, Call{method, uri, []byte(body)})
 }
 
-// want makes a call. The answer is an error code followed by words of its message, or else it has
-// the status 200 and a body. In that, "…" stands for any text.
+// want makes a call and checks the response. The expectation is either an error code followed by
+// words of its message, or the body of a response with status 200, in which "…" matches any text.
 func (r *registry) want(line, want string) {
 	r.t.Helper()
 	a := r.call(line)
@@ -142,14 +142,14 @@ func matches(text, pattern string) bool {
 	return ok && strings.HasSuffix(text, parts[len(parts)-1])
 }
 
-// register wants a version and an id for a body.
+// register registers a body, and checks the resulting version and id.
 func (r *registry) register(subject, body string, version, id int) {
 	r.t.Helper()
 	path, query, _ := strings.Cut(subject, "?")
 	r.want("POST /subjects/"+path+"/versions?"+query+" "+body, fmt.Sprintf(`…"version":%d,"id":%d,…`, version, id))
 }
 
-// body returns the body of a registration; more are further members.
+// body returns the body of a registration; more holds additional JSON members.
 func body(text string, more ...string) string {
 	return "{" + strings.Join(append([]string{`"schema":` + string(state.JSON(text))}, more...), ",") + "}"
 }
@@ -176,7 +176,7 @@ func proto(text string, more ...string) string {
 	return body(`syntax = "proto3"; package p; `+text, append(more, `"schemaType":"PROTOBUF"`)...)
 }
 
-// Three versions of a record, each of which reads the others.
+// Three mutually compatible versions of a record.
 var (
 	v1 = body(record("R"))
 	v2 = body(record("R", "a:int=0"))

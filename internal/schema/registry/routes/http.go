@@ -14,14 +14,15 @@ import (
 // ContentType is the media type of the API.
 const ContentType = "application/vnd.schemaregistry.v1+json"
 
-// ServeHTTP answers a request whose path begins at the API's root. It must not have passed a
-// ServeMux, which redirects paths with dots. The body's memory comes from the pool.
+// ServeHTTP handles a request whose path is relative to the API's root. The request must not have
+// passed through a ServeMux, which redirects paths with dots. The memory for the body is reserved
+// from the pool.
 func ServeHTTP(w http.ResponseWriter, r *http.Request, b Backend, bodies *memory.Pool) (sent Response) {
 	c := Call{Method: r.Method, URI: r.URL.EscapedPath() + "?" + r.URL.RawQuery}
 	if c.Method == http.MethodHead {
 		c.Method = http.MethodGet
 	}
-	body := slowclient.Body{Pool: bodies, MaxBytes: MaxBodyBytes, Copies: 1} // Backend.Reserve has the others
+	body := slowclient.Body{Pool: bodies, MaxBytes: MaxBodyBytes, Copies: 1} // Backend.Reserve covers further copies
 	defer body.Release()
 	sent = serveBody(r.Context(), b, c, func() ([]byte, error) {
 		text, err := body.Read(w, r)
@@ -39,7 +40,7 @@ func ServeHTTP(w http.ResponseWriter, r *http.Request, b Backend, bodies *memory
 	return sent
 }
 
-// Send writes the answer to a request.
+// Send writes the response to w.
 func (a Response) Send(w http.ResponseWriter, r *http.Request) {
 	contentType, accept := ContentType, r.Header.Get("Accept")
 	if strings.Contains(accept, "application/json") && !strings.Contains(accept, ContentType) {
@@ -49,5 +50,5 @@ func (a Response) Send(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Length", strconv.Itoa(len(a.Body)))
 	w.Header().Set("X-Content-Type-Options", "nosniff") // a schema is user text, and must not be rendered as a page
 	w.WriteHeader(a.Status)
-	_, _ = w.Write(a.Body) // the client has gone
+	_, _ = w.Write(a.Body) // an error means that the client disconnected
 }

@@ -101,7 +101,8 @@ func TestFirstSchemaWinsIDConflict(t *testing.T) {
 
 var historySubjects = []string{"a", "b", "cleared", ":.c:a"}
 
-// randomCall returns a change among few subjects and schemas, so that they meet often.
+// randomCall returns a random change. It uses few subjects and schemas, so that changes often
+// collide.
 func randomCall(random *rand.Rand) string {
 	pick := func(texts ...string) string { return texts[random.IntN(len(texts))] }
 	subject, version := pick(historySubjects...), pick("1", "2", "3", "4", "latest")
@@ -127,7 +128,7 @@ func randomCall(random *rand.Rand) string {
 	return "DELETE /" + pick("config", "mode", "mode") + "/" + subject
 }
 
-// dumpAll returns what the API shows of the subjects and ids of random histories.
+// dumpAll returns the API's responses for all subjects and ids that the random histories use.
 func (r *registry) dumpAll() string {
 	paths := []string{"/schemas?subjectPrefix=:*:&deleted=true", "/subjects", "/contexts"}
 	for _, subject := range historySubjects {
@@ -143,8 +144,8 @@ func (r *registry) dumpAll() string {
 	return all.String()
 }
 
-// Two registries get the same calls. One is compacted and restarted now and then, and repeats its
-// changes. Both begin with what other registries leave behind.
+// Two registries get the same calls. One of them is occasionally compacted and restarted, and
+// retries its changes. Both start with records left by other registries.
 func TestRandomHistoriesSurviveCompaction(t *testing.T) {
 	histories := uint64(100)
 	if testing.Short() {
@@ -189,7 +190,7 @@ func TestRandomHistoriesSurviveCompaction(t *testing.T) {
 }
 
 // FuzzReplay takes lines that are calls, or "key=value" records of another registry. Nothing may
-// panic or give an internal error, and a restart must give the same answers.
+// panic or return an internal error, and the responses must be the same after a restart.
 func FuzzReplay(f *testing.F) {
 	for seed := range uint64(4) {
 		random, r := rand.New(rand.NewPCG(seed, 1)), newRegistry(f)
@@ -221,7 +222,8 @@ func FuzzReplay(f *testing.F) {
 	})
 }
 
-// The file has a topic that Confluent's registry wrote, with the answers that it then gave.
+// The file contains a topic that Confluent's registry wrote, and the responses that it then
+// returned.
 func TestResponsesMatchConfluentForItsTopic(t *testing.T) {
 	text, err := os.ReadFile("testdata/schema_topic.jsonl")
 	if err != nil {
@@ -246,7 +248,7 @@ func TestResponsesMatchConfluentForItsTopic(t *testing.T) {
 		a := r.call(map[bool]string{false: "GET ", true: "POST "}[row.Body != nil] + row.Path + " " + string(row.Body))
 		var got any
 		err := json.Unmarshal(a.Body, &got)
-		if fields, ok := got.(map[string]any); ok { // only those that the row names
+		if fields, ok := got.(map[string]any); ok { // compare only the fields that the row lists
 			for name := range fields {
 				if want, _ := row.Answer.(map[string]any); want[name] == nil {
 					delete(fields, name)

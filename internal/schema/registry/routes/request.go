@@ -20,8 +20,8 @@ import (
 type request struct {
 	ctx       context.Context
 	backend   Backend
-	context   string            // from the prefix /contexts/NAME, or "."
-	variables map[string]string // of the path, by their names in braces
+	context   string            // the schema context: from the prefix /contexts/NAME, or "."
+	variables map[string]string // path parameters, by their names in braces
 	query     url.Values
 	readBody  func() ([]byte, error)
 	err       error
@@ -87,7 +87,7 @@ func (r *request) id() int32 {
 	return int32(n)
 }
 
-// sourceMaxID reads a parameter of Karst's own; see state.Change.SourceMaxID.
+// sourceMaxID parses a Karst-specific parameter; see state.Change.SourceMaxID.
 func (r *request) sourceMaxID() int32 {
 	text := r.query.Get("sourceMaxId")
 	n, err := strconv.ParseInt(text, 10, 32)
@@ -106,11 +106,12 @@ func (r *request) guid() [16]byte {
 	return [16]byte(b)
 }
 
-// flag reads a parameter as Java does: "true" in any case is true, and all else is false.
+// flag parses a boolean parameter as Java does: "true", ignoring case, is true, and everything else
+// is false.
 func (r *request) flag(name string) bool { return strings.EqualFold(r.query.Get(name), "true") }
 
-// rejectUnsupported refuses the parameters of Confluent's API that Karst does not carry out. Names
-// that this API does not have are ignored, here as there.
+// rejectUnsupported rejects the parameters of Confluent's API that Karst does not implement.
+// Unknown parameters are ignored, as in Confluent's registry.
 func (r *request) rejectUnsupported() {
 	for _, p := range [][3]string{ // the name, the value or "" for any, and the reason
 		{"findTags", "", "read the tags from the schema text and metadata instead"},
@@ -141,8 +142,8 @@ func (r *request) filter(prefix string) state.Filter {
 	}
 }
 
-// authorizedBody returns the body. It first checks that the user may send one, and then reserves the
-// memory that its content takes.
+// authorizedBody returns the request body. It first checks that the user may send one, and then
+// reserves the memory needed to process it.
 func (r *request) authorizedBody(may func(v state.View, subject string) error) ([]byte, error) {
 	// About this much is allocated for each byte of a schema, and for each value of the JSON.
 	const perByte, perValue = 32, 512
@@ -178,7 +179,8 @@ func decodeVersion(r *request, may func(v state.View, subject string) error) sta
 	return v
 }
 
-// decode reads the body into a struct. may checks the permission that any such body needs.
+// decode decodes the body into a struct. may checks the permission that is required regardless of
+// the body's content.
 func decode[T any](r *request, may func(v state.View, subject string) error) (v T) {
 	var body []byte
 	if r.err == nil {
@@ -214,7 +216,7 @@ func decode[T any](r *request, may func(v state.View, subject string) error) (v 
 	return v
 }
 
-// read runs a query, unless a parameter was bad.
+// read runs a query, unless a parameter was invalid.
 func read[T any](r *request, immutable bool, query func(state.View) (T, error)) (result T, err error) {
 	if r.err != nil {
 		return result, r.err
@@ -226,7 +228,7 @@ func read[T any](r *request, immutable bool, query func(state.View) (T, error)) 
 	return result, err
 }
 
-// write makes a change, unless a parameter was bad.
+// write makes a change, unless a parameter was invalid.
 func (r *request) write(c state.Change) (state.Result, error) {
 	if r.err != nil {
 		return state.Result{}, r.err

@@ -1,6 +1,6 @@
-// Package routes is the REST API of Confluent's Schema Registry over a Backend. It turns calls into
-// queries and changes, and their results into JSON. The rules, including those for permissions, are
-// in state.
+// Package routes implements the REST API of Confluent's Schema Registry on top of a Backend. It
+// converts calls into queries and changes, and their results into JSON. The registry's rules,
+// including authorization, are in package state.
 package routes
 
 import (
@@ -14,27 +14,28 @@ import (
 )
 
 const (
-	// MaxBodyBytes limits a call's body. The largest schema fits with its escapes.
+	// MaxBodyBytes limits the size of a request body. The largest allowed schema fits even after
+	// JSON escaping.
 	MaxBodyBytes = 4 << 20
 	// maxBodyValues limits the values of the body's JSON: references, tags, properties and rules.
 	// The schema's text is one value.
 	maxBodyValues = 1 << 15
-	// maxSchemaValues limits the values in the JSON of a schema that a request brings. Each becomes
-	// a node of some hundred bytes. The parsers have no such limit, because they also read what is
-	// stored.
+	// maxSchemaValues limits the number of JSON values in a submitted schema. Each becomes a node
+	// of a few hundred bytes. The parsers have no such limit, because they must also read stored
+	// schemas.
 	maxSchemaValues = 1 << 17
 )
 
-// Backend is the registry as one user reaches it.
+// Backend gives the routes access to the registry on behalf of one user.
 type Backend interface {
-	// Admit returns the error of a check of permissions that comes before a body is read. A state
-	// that lacks recent writes may pass the check, because Read and Write check again.
+	// Admit runs a permission check before the request body is read, and returns its error. The
+	// check may pass on a stale state, because Read and Write check again.
 	Admit(ctx context.Context, check func(state.View) error) error
 	// Reserve reserves the memory to decode a body, and to parse and compare its schema.
 	Reserve(ctx context.Context, bytes int) error
 	// Read calls query on a state that has every write acknowledged so far, and returns the query's
-	// error. immutable marks a lookup by id or GUID. Without a leader such a query may get an older
-	// state, and a status of 404 must then become CodeNoLeader.
+	// error. immutable marks a lookup by id or GUID. If there is no leader, such a query may get a
+	// stale state, and a status of 404 must then become CodeNoLeader.
 	Read(ctx context.Context, immutable bool, query func(state.View) error) error
 	// Write authorizes a change, and returns once it is committed.
 	Write(ctx context.Context, c state.Change) (state.Result, error)
@@ -120,7 +121,7 @@ func Patterns() (all []string) {
 	return all
 }
 
-// Serve answers a call.
+// Serve handles a call.
 func Serve(ctx context.Context, b Backend, c Call) Response {
 	return serveBody(ctx, b, c, func() ([]byte, error) {
 		if len(c.Body) > MaxBodyBytes {
@@ -139,13 +140,15 @@ func serveBody(ctx context.Context, b Backend, c Call, readBody func() ([]byte, 
 	return Response{Status: http.StatusOK, Body: body}
 }
 
-// ErrorResponse returns the answer for an error. One that is no *state.Error is an internal error.
+// ErrorResponse returns the response for an error. An error that is not a *state.Error becomes an
+// internal error.
 func ErrorResponse(err error) Response {
 	e := state.AsError(err)
 	return Response{Status: e.Status(), Body: state.JSON(e), Err: e}
 }
 
-// serve splits the path before it unescapes it, because subjects have slashes and dots.
+// serve dispatches a call to its route. It splits the path before unescaping it, because subjects
+// can contain slashes and dots.
 func serve(r *request, c Call) ([]byte, error) {
 	path, query, _ := strings.Cut(c.URI, "?")
 	segments := strings.FieldsFunc(path, func(r rune) bool { return r == '/' })

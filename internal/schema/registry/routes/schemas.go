@@ -11,18 +11,18 @@ import (
 // CompatibilityResponse is the response to a compatibility check.
 type CompatibilityResponse struct {
 	IsCompatible bool     `json:"is_compatible"`
-	Messages     []string `json:"messages,omitzero"`  // with verbose=true
-	Warnings     []string `json:"warnings,omitempty"` // likewise; only Karst has them
+	Messages     []string `json:"messages,omitzero"`  // only with verbose=true
+	Warnings     []string `json:"warnings,omitempty"` // only with verbose=true; specific to Karst
 }
 
-// SubjectVersion names one of the subject versions that use a schema id.
+// SubjectVersion identifies one of the subject versions that use a schema id.
 type SubjectVersion struct {
 	Subject string `json:"subject"`
 	Version int32  `json:"version"`
 }
 
-// requestedForm returns the form in which the parameter "format" asks to print a schema, if the
-// schema type has that form.
+// requestedForm returns the form that the "format" parameter requests, or the stored form if the
+// schema type does not support it.
 func (r *request) requestedForm(t schema.Type) schema.Form {
 	f := schema.Form(r.query.Get("format"))
 	if f == schema.FormResolved && t == schema.Avro || f == schema.FormSerialized && t == schema.Protobuf {
@@ -168,8 +168,8 @@ func checkCompatibility(r *request) ([]byte, error) {
 	return jsonResponse(c, err)
 }
 
-// register handles a registration. If the subject already has the schema, it answers from this
-// broker's copy. Otherwise it writes the schema.
+// register handles a registration. If the subject already has the schema, it responds from this
+// broker's copy of the registry. Otherwise it writes the schema.
 func register(r *request) ([]byte, error) {
 	body := decodeVersion(r, state.View.AuthorizeRegister)
 	c := state.Change{
@@ -208,8 +208,9 @@ func deleteVersion(r *request) ([]byte, error) {
 	return jsonResponse(result.Versions[0], nil)
 }
 
-// warnings names the rules of a registered JSON Schema that a validation skips, and the Protobuf
-// messages that a client miscounts. The registration stands even if they cannot be found.
+// warnings lists the rules of a registered JSON Schema that validation skips, and the Protobuf
+// messages for which a client computes a different index. The registration succeeds even if the
+// warnings cannot be determined.
 func (r *request) warnings(v state.Version) []string {
 	if v.Type != schema.JSON && v.Type != schema.Protobuf {
 		return nil

@@ -9,9 +9,9 @@ import (
 	"github.com/karstlog/karst/internal/schema/registry/state"
 )
 
-// ConfigUpdate is the body of PUT /config and its answer. Its field for the compatibility level has
-// a different name than in GET's answer. GET's name is accepted too, so that what GET returns can
-// be sent back.
+// ConfigUpdate is the request and response body of PUT /config. Its field for the compatibility
+// level has a different name than in the response to GET. That name is accepted too, so that the
+// result of a GET can be sent back.
 type ConfigUpdate struct {
 	Compatibility state.CompatibilityLevel `json:"compatibility,omitempty"`
 	state.Config
@@ -39,7 +39,7 @@ func (b *configBody) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// ModeBody is the body of PUT /mode, and the answer of all three methods.
+// ModeBody is the request body of PUT /mode, and the response body of GET, PUT and DELETE.
 type ModeBody struct {
 	Mode state.Mode `json:"mode"`
 }

@@ -9,17 +9,17 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// Every broker holds the state in memory, so its size is limited, and package fairshare keeps a share of
-// it for each principal. A version or a setting is charged to the principal that has written it,
-// until it is deleted permanently. The principal is in the record, so the charges survive
-// compaction, a restore and a change of leader. Charging the subject's topic would need no header,
-// but a user with a prefix or with contexts has any number of topics. Records without a principal
-// are all charged to "".
+// Every broker holds the state in memory, so its size is limited, and a fairshare.Usage reserves a
+// share of it for each principal. A version or a setting is charged to the principal that wrote it,
+// until it is permanently deleted. The principal is stored in the record, so the charges survive
+// compaction, a restore and a leader change. Charging the subject's topic would need no header, but
+// a user with a prefixed ACL or with contexts can use any number of topics. Records without a
+// principal are all charged to "".
 
 const (
-	// The overheads are about the memory that an entry takes beside its texts.
+	// The overheads estimate the memory that an entry uses in addition to its strings.
 	versionOverhead, settingOverhead, contextOverhead = 1 << 10, 256, 64
-	// maxContextBytes is a limit of its own, because a context is never deleted, and each permanent
+	// maxContextBytes is a separate limit, because a context is never deleted, and each permanent
 	// deletion writes the names of all contexts into one record.
 	maxContextBytes = 1 << 20
 )
@@ -33,16 +33,15 @@ func settingBytes(r Record) int { return len(r.Key) + len(r.Value) + settingOver
 
 func contextBytes(context string) int { return len(context) + contextOverhead }
 
-// StoredBytes is about the memory that the versions and the settings take.
+// StoredBytes estimates the memory that the versions and the settings use.
 func (s *State) StoredBytes() int {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.mu.space.Total()
 }
 
-// CheckSpace refuses the decision about a change if the change's principal has no space left for
-// it. A change that takes no more space is always allowed, and so are the settings of the whole
-// registry.
+// CheckSpace rejects a change if its principal has no space left for the records in d. A change
+// that needs no additional space is always allowed, and so are the settings of the whole registry.
 func (s *State) CheckSpace(c Change, d Decision, limit int) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -72,8 +71,8 @@ func (s *State) CheckSpace(c Change, d Decision, limit int) error {
 	return nil
 }
 
-// growthOfSetting returns how much more space a record takes than the setting that it replaces. The
-// name of another level or mode may be longer, which does not count.
+// growthOfSetting returns how much more space a record takes than the setting that it replaces.
+// Growth within a small record, such as a longer name of a level or mode, is not counted.
 func (t *tables) growthOfSetting(k key, r Record) int {
 	old, exists := t.settings[k]
 	if exists && len(r.Value) < settingOverhead {

@@ -33,7 +33,7 @@ func registration(subject string) Change {
 	return Change{Kind: Register, Subject: subject, Schema: Schema{Text: `"int"`}}
 }
 
-// fill repeats a change until it is refused, and returns how often it has succeeded.
+// fill repeats a change until it is rejected, and returns the number of successes.
 func (r *testRegistry) fill(t *testing.T, principal string, change func(subject string) Change) int {
 	t.Helper()
 	for n := range 10_000 {
@@ -68,7 +68,7 @@ func TestOnePrincipalCannotExhaustRegistryCapacity(t *testing.T) {
 		"configs":  func(s string) Change { return Change{Kind: SetConfig, Subject: s, Config: Config{Level: "NONE"}} },
 		"modes":    func(s string) Change { return Change{Kind: SetMode, Subject: ":." + s + ":t", Mode: ReadOnly} },
 	} {
-		for _, greedy := range []string{"", "ann"} { // "" has no login, or was stored by an earlier release
+		for _, greedy := range []string{"", "ann"} { // "" is unauthenticated, or stored by an earlier release
 			r := &testRegistry{State: New(0)}
 			r.fill(t, greedy, change)
 			if stored := r.StoredBytes(); stored < testLimit || stored > testLimit+2*versionOverhead {

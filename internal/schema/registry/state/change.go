@@ -8,7 +8,7 @@ import (
 // ChangeKind is the kind of a Change.
 type ChangeKind string
 
-// The kinds of changes. Their texts are sent between brokers and appear in the audit log.
+// The kinds of changes. Their values are sent between brokers and appear in the audit log.
 const (
 	Register      ChangeKind = "register"
 	DeleteVersion ChangeKind = "delete-version"
@@ -19,33 +19,34 @@ const (
 	DeleteMode    ChangeKind = "delete-mode"
 )
 
-// Change asks for a change of the registry. It travels to the topic's leader as JSON.
+// Change is a request to modify the registry. It is sent to the topic's leader as JSON.
 type Change struct {
 	Kind ChangeKind `json:"kind"`
-	// Subject may also be a context for settings, and then "" is the default context.
+	// For settings, Subject may also be a context; "" is then the default context.
 	Subject   string `json:"subject"`
 	Version   int32  `json:"version,omitempty"`   // to delete, or to register as
 	ID        int32  `json:"id,omitempty"`        // to register with, in IMPORT mode
 	Schema    Schema `json:"schema,omitzero"`     // to register
-	Normalize bool   `json:"normalize,omitempty"` // of Register
+	Normalize bool   `json:"normalize,omitempty"` // for Register
 	Deleted   bool   `json:"deleted,omitempty"`   // import the version as soft-deleted
-	Permanent bool   `json:"permanent,omitempty"` // of DeleteVersion and DeleteSubject
+	Permanent bool   `json:"permanent,omitempty"` // for DeleteVersion and DeleteSubject
 	Config    Config `json:"config,omitzero"`     // the fields to set
 	Mode      Mode   `json:"mode,omitempty"`
 
-	// Force lets SetMode begin IMPORT mode despite live versions, and lets Register import one
-	// version in READWRITE mode. Both need the same permission.
+	// Force lets SetMode enter IMPORT mode although there are live versions, and lets Register
+	// import one version in READWRITE mode. Both need the same permission.
 	Force bool `json:"force,omitempty"`
 
-	// SourceMaxID is the highest id of the registry from which a version with an ID is copied. The
-	// version's context then gives out no id up to IDGapEnd.
+	// SourceMaxID is the highest id in the registry from which a version with an ID is imported.
+	// The version's context then assigns no id up to IDGapEnd.
 	SourceMaxID int32 `json:"sourceMaxId,omitempty"`
 
-	// Unset names the fields of Config, as in JSON, that SetConfig removes.
+	// Unset lists the JSON names of the Config fields that SetConfig removes.
 	Unset []string `json:"unset,omitempty"`
 
-	// Principal is charged for the space that the change takes. It is "" without a login. The
-	// leader refuses the change if it knows of a revocation of that principal after RevokedAt.
+	// Principal is charged for the space that the change uses. It is "" for an unauthenticated
+	// user. The leader rejects the change if it knows that the principal's credentials were revoked
+	// after RevokedAt.
 	Principal string `json:"principal,omitempty"`
 	RevokedAt int64  `json:"revokedAt,omitempty"`
 
@@ -53,33 +54,33 @@ type Change struct {
 	// A registration may reuse one of them. Authorize sets them.
 	SimilarIDs []int32 `json:"lookalikes,omitempty"`
 
-	// MaybeWritten says that an earlier attempt may have been written. A deletion that finds nothing to
-	// delete then answers with Expected, which Authorize has set.
+	// MaybeWritten indicates that an earlier attempt may have been written. A deletion that finds
+	// nothing to delete then returns Expected, which Authorize has set.
 	MaybeWritten bool   `json:"repeat,omitempty"`
 	Expected     Result `json:"expected,omitzero"`
 }
 
-// Result is the answer to a Change.
+// Result is the response to a Change.
 type Result struct {
-	Version  Version `json:"version,omitzero"`   // that was registered or found
-	Versions []int32 `json:"versions,omitempty"` // that were deleted
-	Config   Config  `json:"config,omitzero"`    // that was set or deleted
-	Mode     Mode    `json:"mode,omitempty"`     // likewise
+	Version  Version `json:"version,omitzero"`   // the version that was registered or found
+	Versions []int32 `json:"versions,omitempty"` // the versions that were deleted
+	Config   Config  `json:"config,omitzero"`    // the settings that were set or deleted
+	Mode     Mode    `json:"mode,omitempty"`     // the mode that was set or deleted
 }
 
-// Decision is the outcome of a Change: the records to write, and the answer.
+// Decision is the outcome of a Change: the records to write, and the response.
 type Decision struct {
 	// Records must be appended as one batch. There are none if nothing changes.
 	Records []Record
-	// Result may be answered once the records are committed.
+	// Result may be returned to the client once the records are committed.
 	Result Result
 }
 
 func (k ChangeKind) deletes() bool { return strings.HasPrefix(string(k), "delete-") }
 
 // Authorize checks the user's permissions on the broker that received a change, and returns the
-// permission that allows it. It replaces aliases and "latest" by what they stand for now, so that
-// the leader and each retry act on what was checked.
+// permission that allows it. It resolves aliases and "latest" to their current targets, so that the
+// leader and each retry act on exactly what was authorized.
 func (v View) Authorize(c Change) (Change, Permission, error) {
 	c.Subject, c.Mode = canonical(c.Subject), Mode(strings.ToUpper(string(c.Mode)))
 	if c.Kind == Register || c.Kind == DeleteVersion || c.Kind == DeleteSubject {
@@ -89,7 +90,7 @@ func (v View) Authorize(c Change) (Change, Permission, error) {
 	err := v.require(need)
 	switch alias := c.Config.Alias; {
 	case err != nil:
-	case !utf8.ValidString(c.Subject): // JSON would carry another name to the leader
+	case !utf8.ValidString(c.Subject): // JSON encoding would alter the name
 		err = checkName(c.Subject)
 	case c.Kind == Register && !c.amendsLatest(): // only the leader knows which schema is amended
 		if c.Schema, err = v.checkSubmitted(c.Subject, c.Schema); err == nil {

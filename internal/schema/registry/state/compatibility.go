@@ -9,15 +9,15 @@ import (
 	"github.com/karstlog/karst/internal/schema/formats"
 )
 
-// CompatibilityResult is the result of a check of compatibility.
+// CompatibilityResult is the result of a compatibility check.
 type CompatibilityResult struct {
 	Reasons  []string // why the schema is not compatible
-	Warnings []string // of a compatible schema; see schema.WarningChecker
+	Warnings []string // only for a compatible schema; see schema.WarningChecker
 }
 
-// CheckCompatibility says whether a schema is compatible with a version of a subject, under the subject's
-// level. Version 0 checks against the versions that a registration would. A subject without live
-// versions takes every valid schema.
+// CheckCompatibility checks whether a schema is compatible with a version of a subject, under the
+// subject's compatibility level. Version 0 checks against the same versions as a registration. A
+// subject without live versions accepts every valid schema.
 func (v View) CheckCompatibility(subject string, version int32, s Schema, normalize bool) (CompatibilityResult, error) {
 	v, subject = v.followAlias(subject)
 	if err := v.require(permissionFor(Describe, subject)); err != nil {
@@ -42,8 +42,9 @@ func (v View) CheckCompatibility(subject string, version int32, s Schema, normal
 	return c.compare(live, true)
 }
 
-// compare compares the parsed candidate with versions, as the subject's settings ask. It
-// returns the reasons for the newest version that has any. It looks for warnings only with warn.
+// compare checks the parsed candidate against versions, according to the subject's settings. It
+// returns the reasons for the newest incompatible version. It looks for warnings only if warn is
+// set.
 func (c *candidate) compare(versions []*entry, warn bool) (CompatibilityResult, error) {
 	config := c.state.config(c.subject)
 	direction, transitive := strings.CutSuffix(strings.ToUpper(string(config.Level)), "_TRANSITIVE")

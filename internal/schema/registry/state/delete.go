@@ -58,7 +58,7 @@ func (s *State) deleteSubject(subject string, permanent bool) (Decision, error) 
 	return d, cmp.Or(s.checkWritable(subject), s.checkUnreferenced(live, false))
 }
 
-// checkUnreferenced refuses to delete versions of a subject that other schemas still reference. A
+// checkUnreferenced rejects the deletion of versions that other schemas still reference. A
 // soft-deleted schema is still served, so its references block a permanent deletion.
 func (s *State) checkUnreferenced(gone []*entry, permanent bool) error {
 	for _, e := range gone {
@@ -89,8 +89,8 @@ func (s *State) hardDeleteRecords(gone []*entry, last bool) []Record {
 	return records
 }
 
-// highestIDsRecord returns the record that stores the highest schema ids, so that no id is given
-// out again after compaction.
+// highestIDsRecord returns the record that stores the highest schema ids, so that no id is reused
+// after compaction.
 func (s *State) highestIDsRecord() Record {
 	return s.SkipIDs(0)[0]
 }
@@ -104,7 +104,8 @@ func (s *State) clearedTombstones(subject string) []Record {
 }
 
 // tombstones returns a tombstone for each byte encoding in which a key occurs in the topic.
-// Compaction would keep an encoding that is left out, and its value would return at the next start.
+// Compaction would keep an encoding without a tombstone, and its value would reappear at the next
+// startup.
 func (s *State) tombstones(k key) []Record {
 	records := []Record{{Key: k.bytes()}}
 	for _, encoding := range get(s, s.mu.keyEncodings, k) {

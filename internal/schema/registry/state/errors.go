@@ -35,13 +35,14 @@ const (
 	CodeNoLeader          = 50003
 )
 
-// Error is a refusal, as the API answers it.
+// Error is an error response of the API.
 type Error struct {
 	Code    int    `json:"error_code"`
 	Message string `json:"message"`
-	// Denied is the permission that the user lacks, for the audit log. Only CodeDenied has one.
+	// Denied is the permission that the user is missing, for the audit log. It is set only with
+	// CodeDenied.
 	Denied *Permission `json:"-"`
-	// Busy means that the call was rejected for lack of memory.
+	// Busy indicates that the call was rejected because no memory was available.
 	Busy bool `json:"-"`
 }
 
@@ -85,13 +86,13 @@ func invalidSchemaError(err error) error {
 	return Errorf(CodeInvalidSchema, "Invalid schema: %v", err)
 }
 
-// NewNotOwnedError refuses a change while the registry's topic is not Karst's.
+// NewNotOwnedError returns the error for a change while Karst does not own the registry's topic.
 func NewNotOwnedError(topic string) error {
 	return Errorf(CodeNotPermitted, "Topic %s belongs to another registry or to a mirror, so it is read-only for "+
 		"Karst. After that registry or mirror has stopped, run `kctl schema adopt` to enable writes.", topic)
 }
 
-// NewBusyError refuses a call that has got no memory in time.
+// NewBusyError returns the error for a call that could not reserve memory in time.
 func NewBusyError() error {
 	return &Error{
 		Code: CodeNoLeader, Busy: true, Message: "The registry is busy with other large requests; try again later",

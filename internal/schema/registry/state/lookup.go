@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/schema/formats"
 )
 
-// checkSubmitted checks a schema that a user sent for a subject, as far as that needs no parser. It
-// returns the schema with its type, and with numbers in place of references to the latest version.
+// checkSubmitted runs the checks on a submitted schema that need no parser. It returns the schema
+// with its type set, and with references to the latest version resolved to version numbers.
 func (v View) checkSubmitted(subject string, s Schema) (Schema, error) {
 	var err error
 	if s.Type, err = schema.ParseType(string(s.Type)); err != nil {
@@ -44,8 +44,7 @@ func (v View) checkSubmitted(subject string, s Schema) (Schema, error) {
 	return s, nil
 }
 
-// candidate is a schema that a user has sent, while it is compared with stored ones. It is parsed
-// when needed.
+// candidate is a submitted schema that is being compared with stored ones. It is parsed on demand.
 type candidate struct {
 	Schema
 	state     *State
@@ -67,8 +66,8 @@ func (s *State) candidate(subject string, sch Schema, normalize bool) *candidate
 	}
 }
 
-// parse parses the schema and gives it the text to store. With isNew it also refuses faults that
-// are tolerated in stored schemas.
+// parse parses the schema and sets Text to the text to store. With isNew it also rejects errors
+// that are tolerated in stored schemas.
 func (c *candidate) parse(isNew bool) error {
 	if c.parsed != nil {
 		return nil
@@ -94,8 +93,8 @@ func (c *candidate) parse(isNew bool) error {
 }
 
 // findMatch returns the version in the list that has the same schema as the candidate, or nil. It
-// prefers the same text, and then the newest version. A serializer sends no metadata and no rules,
-// so if no version is exactly equal, absent metadata and rules match any.
+// prefers an identical text, and then the newest version. A serializer sends no metadata and no
+// rules, so if no version is exactly equal, absent metadata and rules act as wildcards.
 func (c *candidate) findMatch(versions []*entry) (*entry, error) {
 	versions = filter(versions, func(e *entry) bool {
 		return e.Type == c.Type && (c.Metadata == nil || c.matchesMetadata(e)) &&
@@ -130,7 +129,7 @@ func (c *candidate) findMatch(versions []*entry) (*entry, error) {
 		if c.sameReferences(e) && c.state.hasKey(e, form, want) {
 			return e, nil
 		}
-		// Java's serializer sends the schema of a generated class with its references written out.
+		// Java's serializer sends the schema of a generated class with its references inlined.
 		if c.Type == schema.Avro && len(c.References) == 0 && len(e.References) > 0 && c.state.hasKey(e, expanded, want) {
 			return e, nil
 		}
@@ -138,9 +137,9 @@ func (c *candidate) findMatch(versions []*entry) (*entry, error) {
 	return nil, nil
 }
 
-// closestMatch returns the version that a Finder finds, or nil. Another registry may have given several
-// spellings of one schema an id each, and their producers are to keep them. So the closest text
-// wins, and then the newest version.
+// closestMatch returns the version that matches one of the finder's lookup keys, or nil. Another
+// registry may have assigned separate ids to several equivalent texts, and their producers must
+// keep those ids. The closest text therefore wins, and then the newest version.
 func (c *candidate) closestMatch(finder schema.EquivalenceFinder, versions []*entry, form keyForm) *entry {
 	wanted := c.digests()
 	versions = filter(versions, func(e *entry) bool {
@@ -156,7 +155,8 @@ func (c *candidate) closestMatch(finder schema.EquivalenceFinder, versions []*en
 	return versions[finder.ClosestText(texts, c.normalize)]
 }
 
-// digests returns those of the keys that the candidate finds, with that of its own text first.
+// digests returns the digests of the candidate's lookup keys, starting with the key of its own
+// text.
 func (c *candidate) digests() (list [][sha256.Size]byte) {
 	finder, ok := c.parsed.(schema.EquivalenceFinder)
 	if !ok {
@@ -212,9 +212,10 @@ func (v View) lookup(subject string, versions []*entry, s Schema, normalize bool
 	c := v.State.candidate(subject, s, normalize)
 	e, err := c.findMatch(versions)
 	if e == nil && err == nil && c.normalize && c.Type == schema.Avro {
-		// Only what is sent is reduced, so two stored schemas that differ in a default stay apart.
+		// Only the submitted schema is converted to the lossy form, so two stored schemas that
+		// differ in a default remain distinct.
 		s.Text = c.parsed.Text(schema.FormLossy)
-		e, _ = v.State.candidate(subject, s, true).findMatch(versions) // a loss may make it invalid
+		e, _ = v.State.candidate(subject, s, true).findMatch(versions) // the lossy form may be invalid
 	}
 	if e == nil {
 		return Version{}, cmp.Or(err, missing)
@@ -222,9 +223,9 @@ func (v View) lookup(subject string, versions []*entry, s Schema, normalize bool
 	return e.toVersion(), nil
 }
 
-// FindRegistered returns the live version that answers a registration without any change. That needs only
-// the permission to read the subject, so producers that register at their start work on a read-only
-// registry.
+// FindRegistered returns the live version that satisfies a registration without any change. That
+// needs only the permission to read the subject, so producers that register their schema at startup
+// work with a read-only registry.
 func (v View) FindRegistered(c Change) (Version, bool) {
 	v, c.Subject = v.followAlias(c.Subject)
 	found, ok := v.findRegistered(c)
@@ -247,7 +248,8 @@ func (v View) findRegistered(c Change) (Version, bool) {
 	if next, _ := nextVersion(v.State.versions(c.Subject, true)); ok || number == "" || number == versionText(next) {
 		return found, ok
 	}
-	// A wrong number is replaced when it is stored, and a repeated request must not add a version.
+	// A wrong version number in the metadata is replaced when the schema is stored, and a retried
+	// request must not add a version.
 	s.Metadata = s.Metadata.withVersionProperty("")
 	return lookUpIn(cmp.Or(c.Version, Latest))
 }

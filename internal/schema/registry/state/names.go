@@ -11,7 +11,7 @@ import (
 const (
 	defaultContext = "."
 	globalContext  = ".__GLOBAL" // has only settings, which all contexts inherit
-	// AllContexts begins a prefix that matches in every context.
+	// AllContexts, at the start of a subject prefix, makes it match in every context.
 	AllContexts = ":*:"
 
 	maxSubjectBytes = 4096
@@ -47,13 +47,13 @@ func Qualify(context, subject string) string {
 
 func canonical(subject string) string { return Qualify(defaultContext, subject) }
 
-// isContext reports whether a canonical name stands for a context and not for a subject.
+// isContext reports whether a canonical name denotes a context rather than a subject.
 func isContext(subject string) bool {
 	_, name := splitContext(subject)
 	return name == ""
 }
 
-// checkName refuses a subject name that cannot be stored. It also accepts the name of a context.
+// checkName rejects a subject name that cannot be stored. It also accepts the name of a context.
 func checkName(subject string) error {
 	context, name := splitContext(subject)
 	odd := func(r rune) bool {

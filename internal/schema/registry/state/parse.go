@@ -15,8 +15,9 @@ type parsed struct {
 	bytes  int
 }
 
-// Parse returns the schema of a stored version with its references, from the cache if it can, and
-// about the memory that it takes. The subject is that of a Version, or one that FindByFrame returned.
+// Parse returns the parsed schema of a stored version, with its references resolved, and an
+// estimate of its memory use. It uses the cache if possible. The subject must come from a Version
+// or from FindByFrame.
 func (s *State) Parse(subject string, version int32) (_ schema.Schema, bytes int, _ error) {
 	e := find(s.versions(subject, true), version)
 	if e == nil {
@@ -26,9 +27,9 @@ func (s *State) Parse(subject string, version int32) (_ schema.Schema, bytes int
 	return p.schema, p.bytes, p.err
 }
 
-// Print returns the text of a version in a form.
+// Print returns the text of a version in the given form.
 func (s *State) Print(v Version, form schema.Form) (string, error) {
-	// A query's answer may have been deleted since.
+	// The version may have been deleted since the query returned it.
 	e := find(s.versions(v.Subject, true), v.Version)
 	if e == nil || !e.equal(v.Schema) {
 		e = &entry{Schema: v.Schema, subject: v.Subject, version: v.Version}
@@ -87,15 +88,15 @@ func qualified(subject string, references []schema.Reference) []schema.Reference
 	return list
 }
 
-// keyForm says from which printed form of a schema a comparison key (schema.Schema.Key) is
+// keyForm selects the printed form of a schema from which a comparison key (schema.Schema.Key) is
 // computed.
 type keyForm int
 
 const (
 	plainKey keyForm = iota
 	normalizedKey
-	expandedKey           // of Avro with its references written out
-	expandedNormalizedKey // and normalized
+	expandedKey           // Avro with its references inlined
+	expandedNormalizedKey // the same, normalized
 	keyForms
 )
 

@@ -9,16 +9,16 @@ import (
 // View is a State as one user sees it.
 type View struct {
 	State *State
-	// Allowed reports whether the user has a permission. A nil Allowed allows everything. Lists call it for
-	// each subject that they filter, so it must not write to the audit log; Error.Denied is for
-	// that.
+	// Allowed reports whether the user has a permission. If it is nil, everything is allowed. Lists
+	// call it for each subject that they filter, so it must not write to the audit log;
+	// Error.Denied serves that purpose.
 	Allowed func(Permission) bool
-	// If a subject is an alias whose target the user may not see, a refusal names the alias's topic
-	// instead of the target's; see followAlias.
+	// If a subject is an alias whose target the user may not see, an authorization error names the
+	// alias's topic instead of the target's; see followAlias.
 	aliasTopic, hiddenTopic string
 }
 
-// Permission is a permission in Kafka's ACLs that an operation requires.
+// Permission is a Kafka ACL permission that a registry operation requires.
 type Permission struct {
 	Operation Operation
 	Topic     string // "" is the cluster
@@ -27,7 +27,7 @@ type Permission struct {
 // Operation is an operation of Kafka's ACLs.
 type Operation string
 
-// The operations that the registry asks for.
+// The ACL operations that the registry checks.
 const (
 	Describe     Operation = "Describe"
 	Write        Operation = "Write"
@@ -60,9 +60,9 @@ func (v View) require(n Permission) error {
 	return v.deniedError(n)
 }
 
-// followAlias resolves an alias. It returns the subject that a name stands for, and the view to
-// continue with. An alias's target is one of its settings, so a user who may not read those
-// settings gets the same refusals as for an ordinary subject of that name.
+// followAlias resolves an alias. It returns the view to continue with, and the subject that the
+// name resolves to. An alias's target is one of its settings, so a user who may not read those
+// settings gets the same errors as for an ordinary subject of that name.
 func (v View) followAlias(subject string) (View, string) {
 	target := v.State.resolveAlias(subject)
 	if subject = canonical(subject); target != subject && !v.mayDescribe(subject) && !v.mayDescribe(target) {
@@ -106,8 +106,9 @@ func (v View) mayRead(e *entry) bool {
 	return false
 }
 
-// firstReadable returns the first of the versions that the user may read. It prefers live ones,
-// and does not depend on their order, which compaction changes. The refusal names no subject.
+// firstReadable returns the first of the versions that the user may read. It prefers live versions,
+// and does not depend on their order, which compaction changes. Its error does not reveal a
+// subject.
 func (v View) firstReadable(entries []*entry) (*entry, error) {
 	var best *entry
 	for _, e := range entries {
@@ -135,8 +136,8 @@ func isPreferred(a, b *entry) bool {
 // TopicOf returns the topic whose ACLs apply to a subject.
 func TopicOf(subject string) string { return permissionFor(Describe, subject).Topic }
 
-// The methods of this file refuse a call before its body is read, so that a user without any
-// permission costs no memory. Each refuses only if no body could succeed.
+// The following methods reject a call before its body is read, so that a user without any
+// permission consumes no memory. Each rejects the call only if no body could succeed.
 
 // AuthorizeCheck returns an error unless the user may check a schema against a subject.
 func (v View) AuthorizeCheck(subject string) error {
@@ -154,7 +155,7 @@ func (v View) AuthorizeLookup(subject string) error {
 }
 
 // AuthorizeRegister returns an error unless the user may add a version to a subject, import one, or
-// register one that it has already.
+// register a schema that the subject already has.
 func (v View) AuthorizeRegister(subject string) error {
 	if v.AuthorizeLookup(subject) == nil || v.may(Permission{Operation: Alter}) {
 		return nil
@@ -168,7 +169,8 @@ func (v View) AuthorizeSetConfig(subject string) error {
 	return v.require(Change{Kind: SetConfig, Subject: canonical(subject)}.neededPermission())
 }
 
-// AuthorizeSetMode returns an error unless the user may give a subject or context some mode.
+// AuthorizeSetMode returns an error unless the user may set at least one mode on a subject or
+// context.
 func (v View) AuthorizeSetMode(subject string) error {
 	if v.may(Permission{Operation: Alter}) { // for IMPORT
 		return nil

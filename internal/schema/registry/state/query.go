@@ -140,9 +140,10 @@ func (v View) Version(subject string, version int32, deleted bool) (Version, err
 	})
 }
 
-// inAnyContext runs a query on a subject or its alias. If the name has no context, and the default
-// context lacks the subject, the first other context with an answer counts. A subject of the
-// default context hides the others, because locateID could take their ids for its own.
+// inAnyContext runs a query on a subject or its alias. If the name has no context and the subject
+// does not exist in the default context, it returns the result from the first other context in
+// which the query succeeds. A subject in the default context hides the others, because locateID
+// could mistake their ids for its own.
 func (v View) inAnyContext(name string, query func(View, string) (Version, error)) (Version, error) {
 	v, subject := v.followAlias(name)
 	found, err := query(v, subject)
@@ -214,8 +215,8 @@ func (v View) ReferencedBy(subject string, version int32, deleted bool) ([]int32
 	return slices.Compact(ids), nil
 }
 
-// ByID returns a version, live or soft-deleted, that has an id. hint is a subject or a context, or
-// "". It chooses the context, and the subject among those that have the id.
+// ByID returns a live or soft-deleted version with the given id. hint is a subject, a context or
+// "". It selects the context, and the subject among those that have the id.
 func (v View) ByID(id int32, hint string) (Version, error) {
 	holders, hinted := v.State.locateID(id, hint)
 	if len(holders) == 0 {
@@ -231,12 +232,12 @@ func (v View) ByID(id int32, hint string) (Version, error) {
 	return e.toVersion(), nil
 }
 
-// HighestID returns the highest id that the context of a subject has given out.
+// HighestID returns the highest id that the context of a subject has assigned.
 func (s *State) HighestID(subject string) int32 { return get(s, s.mu.highestIDs, contextOf(subject)) }
 
 // locateID returns the versions that have a schema id and, separately, the one among them that
-// belongs to the subject hint. Deserializers know no contexts, so a subject without a context is
-// also looked up in the other contexts.
+// belongs to the subject hint. Deserializers are unaware of contexts, so a subject without a
+// context is also looked up in the other contexts.
 func (s *State) locateID(id int32, hint string) (holders []*entry, hinted *entry) {
 	under := func(subject string) ([]*entry, *entry) {
 		holders := s.versionsWithID(schemaID{contextOf(subject), id})
@@ -285,7 +286,7 @@ func (v View) ByGUID(guid [16]byte) (Version, error) {
 	return e.toVersion(), nil
 }
 
-// ContextID is an id with the context in which it counts.
+// ContextID is a schema id together with the context that it belongs to.
 type ContextID struct {
 	Context string `json:"context"`
 	ID      int32  `json:"id"`
@@ -306,8 +307,9 @@ func (v View) IDsByGUID(guid [16]byte) ([]ContextID, error) {
 	return slices.Compact(ids), nil
 }
 
-// FindByFrame returns the number of the version of a subject, or of its alias, that a frame names, and
-// the subject that has it. It prefers a live version, and does not allocate. 0 means none.
+// FindByFrame finds the version of a subject, or of its alias target, that has the frame's id or
+// GUID. It returns the resolved subject and the version number, which is 0 if there is none. It
+// prefers a live version, and does not allocate.
 func (s *State) FindByFrame(subject string, f schema.Frame) (resolved string, version int32, deleted bool) {
 	resolved = s.resolveAlias(subject)
 	for _, e := range slices.Backward(s.versions(resolved, true)) {

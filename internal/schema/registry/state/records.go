@@ -22,7 +22,7 @@ type Record struct {
 // PrincipalHeader is the name of the header for Record.Principal.
 const PrincipalHeader = "karst.principal"
 
-// The types of keys. records.md has their values.
+// The key types. records.md describes the value of each.
 const (
 	keySchema        = "SCHEMA"
 	keyConfig        = "CONFIG"
@@ -63,8 +63,8 @@ func (k key) appendTo(b []byte) []byte {
 // isEncodedAs reports whether b is exactly what key.bytes returns.
 func (k key) isEncodedAs(b []byte) bool { return bytes.Equal(b, k.appendTo(make([]byte, 0, 256))) }
 
-// readKey decodes a key. Nearly all keys name a version and are spelled as Karst writes them, so it
-// tries that form first.
+// readKey decodes a key. Nearly all keys identify a version and use Karst's encoding, so it tries
+// that form first.
 func readKey(b []byte) (key, error) {
 	rest := bytes.TrimPrefix(b, []byte(`{"keytype":"SCHEMA","subject":`))
 	quoted, rest, _ := bytes.Cut(rest, []byte(`,"version":`))
@@ -106,9 +106,9 @@ type schemaValue struct {
 	Deleted bool `json:"deleted"`
 }
 
-// readSchemaValue decodes a value. Most of it is the schema's text, which encoding/json passes over
-// three times. So if the value ends like those that Karst and Confluent write, the text is read in
-// one pass.
+// readSchemaValue decodes a value. Most of it is the schema's text, which encoding/json scans three
+// times. So if the value ends like those that Karst and Confluent write, a fast path reads the text
+// in one pass.
 func readSchemaValue(value []byte) (schemaValue, error) {
 	var v schemaValue
 	head, rest, _ := bytes.Cut(value, []byte(`,"schema":`))
@@ -149,7 +149,7 @@ type noopValue struct {
 	HighestIDs map[string]int32 `json:"highestIds"`
 }
 
-// Record returns the record that gives a State this version, without any check.
+// Record returns the record that adds this version to a State. It performs no checks.
 func (v Version) Record() Record { return v.record("") }
 
 func (v Version) record(principal string) Record {
@@ -161,13 +161,13 @@ func subjectRecord(keyType string, v subjectValue, principal string) Record {
 	return Record{key{Type: keyType, Subject: v.Subject}.bytes(), JSON(v), principal}
 }
 
-// JSON encodes a record's value or an answer of the API. It leaves <, > and & as they are.
+// JSON encodes a record's value or a response of the API. It does not escape <, > and &.
 func JSON[T any](v T) []byte {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
 	if err := e.Encode(v); err != nil {
-		panic(fmt.Sprintf("encode %T: %v", v, err)) // only plain data comes here
+		panic(fmt.Sprintf("encode %T: %v", v, err)) // callers pass only plain data
 	}
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n"))
 }

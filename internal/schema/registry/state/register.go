@@ -43,7 +43,8 @@ func (s *State) register(c Change) (Decision, error) {
 	return s.addVersion(c)
 }
 
-// amendsLatest reports whether a registration only brings metadata or rules for the latest schema.
+// amendsLatest reports whether a registration has no schema text and only sets metadata or rules
+// for the latest schema.
 func (c Change) amendsLatest() bool {
 	s := c.Schema
 	return strings.TrimSpace(s.Text) == "" && len(s.References) == 0 && c.ID <= 0 &&
@@ -118,8 +119,8 @@ func (s Schema) inherit(latest *entry) Schema {
 	return s
 }
 
-// checkNoDefaults refuses a new version where Confluent's registry would add metadata or rules to
-// it. Without them, clients might stop encrypting a field.
+// checkNoDefaults rejects a new version if Confluent's registry would add default or override
+// metadata or rules to it. Without them, clients might stop encrypting a field.
 func (s *State) checkNoDefaults(subject string) error {
 	if c := s.config(subject); cmp.Or(c.DefaultMetadata, c.OverrideMetadata, c.DefaultRuleSet, c.OverrideRuleSet) != nil {
 		return Errorf(CodeNotPermitted, "Cannot register the schema: subject '%s' or its context has a setting that "+
@@ -140,8 +141,8 @@ func (c *candidate) checkNew() error {
 	return c.parse(true)
 }
 
-// parseNew parses the source of a new version as strictly as the setting validateNewSchemas asks.
-// Without that setting, the invalid defaults of the latest version may stay.
+// parseNew parses the source of a new version as strictly as the setting validateNewSchemas
+// requires. If that is unset, the new version may keep the invalid defaults of the latest version.
 func (c *candidate) parseNew(source schema.Source) (schema.Schema, error) {
 	source.IsNew = true
 	if source.Type != schema.Avro {
@@ -233,8 +234,8 @@ func (c *candidate) findReusableID(own []*entry, similarIDs []int32) *entry {
 	return nil
 }
 
-// importVersion stores a schema under a given id. The text stays as it is, so that the GUID does.
-// It need not parse: other registries have taken schemas that Karst cannot read.
+// importVersion stores a schema under a given id. The text is stored unchanged, which preserves the
+// GUID. It need not parse, because other registries have accepted schemas that Karst cannot read.
 func (s *State) importVersion(c Change) (Decision, error) {
 	if c.Schema.Type != schema.Protobuf && !json.Valid([]byte(c.Schema.Text)) {
 		return Decision{}, invalidSchemaError(errors.New("cannot import the schema: it is not valid JSON"))
@@ -268,7 +269,7 @@ func (s *State) importVersion(c Change) (Decision, error) {
 	return d, nil
 }
 
-// decideNewVersion decides to store a new version.
+// decideNewVersion returns the records that store a new version.
 func (s *State) decideNewVersion(v Version, principal string) Decision {
 	var d Decision
 	if context := contextOf(v.Subject); context != defaultContext && !get(s, s.mu.contexts, context) {

@@ -20,7 +20,8 @@ type Config struct {
 	ConfluentOnly
 }
 
-// ConfluentOnly holds the settings that only Confluent's registry can set. Karst keeps and shows them.
+// ConfluentOnly holds the settings that only Confluent's registry can set. Karst preserves and
+// returns them.
 type ConfluentOnly struct {
 	AliasForDEKs     *json.RawMessage `json:"aliasForDeks,omitempty"`
 	ValidateFields   *json.RawMessage `json:"validateFields,omitempty"`
@@ -49,7 +50,7 @@ func (c Config) withDefaults(other Config) Config {
 // without returns c without the settings that have these names in JSON.
 func (c Config) without(names []string) (rest Config) {
 	var members map[string]json.RawMessage
-	_ = json.Unmarshal(JSON(c), &members) // both texts are made here
+	_ = json.Unmarshal(JSON(c), &members) // cannot fail on JSON encoded here
 	for _, name := range names {
 		delete(members, name)
 	}
@@ -57,7 +58,8 @@ func (c Config) without(names []string) (rest Config) {
 	return rest
 }
 
-// CompatibilityLevel says which versions a new one must be compatible with, and in which direction.
+// CompatibilityLevel specifies which versions a new version must be compatible with, and in which
+// direction.
 type CompatibilityLevel string
 
 // CompatibilityLevels returns all levels, the default first.
@@ -65,10 +67,10 @@ func CompatibilityLevels() []CompatibilityLevel {
 	return []CompatibilityLevel{"BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"}
 }
 
-// Mode says which changes a subject takes.
+// Mode specifies which changes a subject accepts.
 type Mode string
 
-// The modes. Any other that a foreign registry has stored counts as ReadOnly.
+// The modes. Any other mode that another registry has stored is treated as ReadOnly.
 const (
 	ReadWrite Mode = "READWRITE"
 	ReadOnly  Mode = "READONLY"
@@ -83,12 +85,13 @@ func (s *State) setting(keyType, scope string) (subjectValue, bool) {
 	return v, ok
 }
 
-// settingScopes returns where the settings of a subject or context come from, the nearest first.
+// settingScopes returns the scopes from which a subject or context inherits its settings, the most
+// specific first.
 func settingScopes(subject string) []string {
 	return []string{subject, Qualify(contextOf(subject), ""), Qualify(globalContext, "")}
 }
 
-// config returns the settings in force.
+// config returns the effective settings of a subject or context.
 func (s *State) config(subject string) Config {
 	var c Config
 	for _, scope := range settingScopes(subject) {
@@ -98,7 +101,7 @@ func (s *State) config(subject string) Config {
 	return c.withDefaults(Config{Level: CompatibilityLevels()[0]})
 }
 
-// mode returns the mode in force.
+// mode returns the effective mode of a subject or context.
 func (s *State) mode(subject string) Mode {
 	for _, scope := range settingScopes(subject) {
 		if v, _ := s.setting(keyMode, scope); v.Mode != "" {
@@ -108,7 +111,7 @@ func (s *State) mode(subject string) Mode {
 	return ReadWrite
 }
 
-// resolveAlias returns the subject that a name stands for. An alias of an alias is not followed.
+// resolveAlias returns the subject that a name resolves to. An alias of an alias is not followed.
 func (s *State) resolveAlias(subject string) string {
 	subject = canonical(subject)
 	if v, _ := s.setting(keyConfig, subject); v.Alias != nil && *v.Alias != "" && !isContext(subject) {
@@ -222,8 +225,8 @@ func (s *State) setMode(subject string, m Mode, force bool, principal string) (D
 	return Decision{[]Record{record}, Result{Mode: m}}, nil
 }
 
-// deleteSetting decides to delete a subject's CONFIG or MODE record. The result holds the setting
-// that is removed.
+// deleteSetting returns the records that delete a subject's CONFIG or MODE record. The result holds
+// the setting that is removed.
 func (s *State) deleteSetting(keyType, subject string) (Decision, error) {
 	own, ok := s.setting(keyType, subject)
 	if subject == "" {

@@ -1,7 +1,7 @@
-// Package state is the schema registry without I/O. Apply builds a State from the records of the
-// registry's topic, which have Confluent's format. A View answers queries with a user's
-// permissions, and decides which records a Change needs. The state changes in no other way than by
-// Apply.
+// Package state implements the rules of the schema registry without any I/O. Apply builds a State
+// from the records of the registry's topic, which use Confluent's format, and is the only way to
+// modify it. A View runs queries and authorizes changes with one user's permissions. State.Decide
+// computes the records that a Change requires, which the caller appends to the topic.
 package state
 
 import (
@@ -19,8 +19,9 @@ import (
 )
 
 // State is the content of the registry's topic. It is safe for concurrent use. Its lock is held
-// only for look-ups, so a slow parser or comparison delays nobody else: readers keep using the
-// slices in its maps after unlocking, and Apply only appends to such a slice or replaces it.
+// only for lookups, so a slow parser or compatibility check blocks no other request: readers keep
+// using the slices in its maps after unlocking, and Apply only appends to such a slice or replaces
+// it.
 type State struct {
 	mu struct {
 		sync.RWMutex
@@ -31,13 +32,13 @@ type State struct {
 
 type tables struct {
 	subjects            map[string][]*entry   // by ascending version; never empty
-	ids                 map[schemaID][]*entry // in the order of the log; the first has the id's schema
+	ids                 map[schemaID][]*entry // in log order; the first defines the id's schema
 	guids               map[[16]byte][]*entry
 	referrers           map[key][]*entry     // by the key of the version that they reference
 	settings            map[key]subjectValue // of CONFIG and MODE
 	contexts            map[string]bool      // those with a CONTEXT record
 	highestIDs          map[string]int32     // the highest id that each context has ever had
-	keyEncodings        map[key][]string     // the other spellings of a key that still have a value
+	keyEncodings        map[key][]string     // other encodings of a key that still have a value
 	cleared             map[string][]int32   // versions that CLEAR_SUBJECT hides, and that have no tombstone
 	counts              Counts
 	space, contextSpace fairshare.Usage // see capacity.go
@@ -60,7 +61,7 @@ type schemaID struct {
 type entry struct {
 	Schema
 	subject     string
-	principal   string // is charged for it
+	principal   string // the principal that is charged for it
 	version, id int32
 	guid        [16]byte
 	deleted     atomic.Bool
@@ -94,8 +95,8 @@ func New(cacheBytes int) *State {
 	return s
 }
 
-// Apply changes the state to what the records say, all at once. It keeps none of their bytes and
-// parses no schema. A record that it cannot read is counted and skipped.
+// Apply applies the records to the state atomically. It retains none of their bytes and parses no
+// schema. An unreadable record is counted and skipped.
 func (s *State) Apply(records ...Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -106,7 +107,7 @@ func (s *State) Apply(records ...Record) {
 	}
 }
 
-// Counts returns the present sizes.
+// Counts returns the current sizes.
 func (s *State) Counts() Counts {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

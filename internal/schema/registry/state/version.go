@@ -11,12 +11,12 @@ import (
 	"github.com/karstlog/karst/internal/schema"
 )
 
-// Latest stands for a subject's highest version.
+// Latest is the version number that selects a subject's highest version.
 const Latest = -1
 
-// Version is one version of a subject, as the API answers it. It is also the body of a
-// registration, which has an ID only in IMPORT mode. Its slices and maps are shared, and nobody may
-// change them.
+// Version is one version of a subject, as the API returns it. It is also the body of a
+// registration, which has an ID only in IMPORT mode. Its slices and maps are shared and must not be
+// modified.
 type Version struct {
 	Subject string `json:"subject,omitempty"`
 	Version int32  `json:"version,omitempty"`
@@ -24,7 +24,8 @@ type Version struct {
 	GUID    string `json:"guid,omitempty"`
 	Schema
 	Deleted bool `json:"deleted,omitempty"`
-	// Warnings, in the answer to a registration, name skipped rules and miscounted messages.
+	// Warnings is set in the response to a registration. It lists unenforced rules and message
+	// index mismatches.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
@@ -76,9 +77,9 @@ type Rule struct {
 	Disabled  bool              `json:"disabled"`
 }
 
-// guid is the MD5 sum that Confluent's registry gives a schema. Records name it in headers, so it
-// must be the same in every registry. It has no separators and omits the type, so two schemas with
-// one GUID need not be equal.
+// guid returns the MD5 sum that Confluent's registry computes for a schema. Records carry it in
+// headers, so it must be the same in every registry. Its input has no separators and omits the
+// type, so two schemas with the same GUID need not be equal.
 func (s Schema) guid() [16]byte {
 	b := append(make([]byte, 0, 4<<10), s.Text...) // on the stack, if it fits
 	for _, r := range s.References {
@@ -113,7 +114,7 @@ func (s Schema) attachedBytes() int {
 	return len(JSON(s))
 }
 
-// equal reports whether two schemas would be stored alike.
+// equal reports whether two schemas would be stored identically.
 func (s Schema) equal(o Schema) bool {
 	return s.Type == o.Type && s.Text == o.Text && slices.Equal(s.References, o.References) &&
 		s.Metadata.canonical() == o.Metadata.canonical() && s.RuleSet.canonical() == o.RuleSet.canonical()
@@ -168,13 +169,14 @@ func appendAll(b []byte, texts ...string) []byte {
 	return b
 }
 
-// versionProperty holds a version's own number in its metadata, as in Confluent's registry. It
-// gives a schema that is registered again an id of its own.
+// versionProperty is the metadata property that holds a version's own number, as in Confluent's
+// registry. It makes a schema that is registered again get a new id.
 const versionProperty = "confluent:version"
 
 func versionText(version int32) string { return strconv.Itoa(int(version)) }
 
-// withVersionProperty returns a copy of m, which may be nil, with a value for versionProperty. "" removes it.
+// withVersionProperty returns a copy of m, which may be nil, with versionProperty set to version.
+// "" removes the property.
 func (m *Metadata) withVersionProperty(version string) *Metadata {
 	c, properties := *cmp.Or(m, &Metadata{}), map[string]string{}
 	maps.Copy(properties, c.Properties)
@@ -186,7 +188,8 @@ func (m *Metadata) withVersionProperty(version string) *Metadata {
 	return &c
 }
 
-// matchesMetadata reports whether e has the candidate's metadata. Either may lack versionProperty.
+// matchesMetadata reports whether e has the candidate's metadata. versionProperty may be missing
+// from either.
 func (c *candidate) matchesMetadata(e *entry) bool {
 	number := ""
 	if c.property(versionProperty) != "" {

@@ -12,21 +12,24 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// Before clients move in, a sample of their records shows whether this registry has their schemas.
-// Nothing says which topics use schemas, and numbers, times and lengths begin with the byte 0 too.
-// But a serializer frames all of its records, with few and small ids. So a prefix counts as an id
-// only if the records around it agree. An id in a header always counts.
+// Before clients migrate to this cluster, a sample of their records shows whether this registry has
+// their schemas. There is no way to know which topics use schemas, and numbers, timestamps and
+// lengths also begin with a zero byte. But a serializer frames all of its records, with a few small
+// ids. So a prefix is treated as a schema id only if the surrounding records fit that pattern. An
+// id in a header is always treated as one.
 
 const (
 	maxLikelyID = 1 << 24
-	// A registry counts from 1 or from a multiple of roundID. Its first ids are below maxIDOffset.
+	// A registry assigns ids from 1 or from a multiple of roundID. Its first ids are less than
+	// maxIDOffset above that base.
 	roundID, maxIDOffset = 100_000, 1000
 	monthMillis          = 30 * 24 * 3600 * 1000
-	// minDistinctIDLimit is how many different ids are likely even if none of them is repeated.
+	// minDistinctIDLimit is the number of different ids that is plausible even if none of them is
+	// repeated.
 	minDistinctIDLimit = 3
 )
 
-// SampleSchemaUses returns the schemas that some successive records of a topic name.
+// SampleSchemaUses returns the schemas that a sample of consecutive records of a topic refers to.
 func SampleSchemaUses(s *state.State, topic string, records []batch.Record) (uses []mirror.SchemaUse) {
 	for _, part := range []struct {
 		suffix, header string
@@ -84,7 +87,7 @@ func isLikelyID(id int32, data []byte, timestamp int64) bool {
 
 func useOf(s *state.State, topic, subject string, f schema.Frame) mirror.SchemaUse {
 	view := state.View{State: s}
-	if f.ByGUID { // it is a hash of the schema, so it cannot mean another
+	if f.ByGUID { // a GUID is a hash of the schema, so it cannot denote another one
 		_, err := view.ByGUID(f.GUID)
 		return mirror.SchemaUse{ID: schema.FormatGUID(f.GUID), Known: err == nil, Decodes: err == nil}
 	}

@@ -1,4 +1,7 @@
 // Package validation checks the keys and values of produced records against the schema registry.
+// The broker creates a BatchValidator for each batch, which uses the broker's local copy of the
+// registry. SampleSchemaUses checks before a migration whether the registry has the schemas that
+// existing records use.
 package validation
 
 import (
@@ -16,8 +19,8 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// payloadBytes is the memory that is first reserved for validating payloads. Only JSON is built up
-// as a tree, and only a record with thousands of values needs more.
+// payloadBytes is the initial memory reservation for validating payloads. Only JSON is parsed into
+// a tree, and only a record with thousands of values needs more.
 const payloadBytes = 1 << 20
 
 // schemaMismatch precedes the schema's name in a validation error. The text after that name may
@@ -28,39 +31,39 @@ const schemaMismatch = "it does not match schema "
 // schema. It corresponds to about 8 MiB of text.
 const maxParsedBytes = 128 << 20
 
-// Registry is a broker's copy of the registry.
+// Registry is a broker's local copy of the schema registry.
 type Registry interface {
-	// Current returns the copy as it is now, or nil. If due is set, the caller must call CatchUp,
-	// so that deletions take effect.
+	// Current returns the local copy without updating it, or nil if it is not loaded. If due is
+	// set, the caller must call CatchUp, so that deletions take effect.
 	Current() (s *state.State, due bool)
-	// CatchUp brings the local copy of the registry up to date, and waits for a second at most.
-	// miss says that a schema was not found. In that case a nil error means that the copy has every
-	// write that was acknowledged before the call.
+	// CatchUp brings the local copy of the registry up to date, and waits for at most a second.
+	// miss indicates that a schema was not found. In that case a nil error means that the copy has
+	// every write that was acknowledged before the call.
 	CatchUp(ctx context.Context, miss bool) error
 	// AllPatterns reports whether patterns that need backtracking are enforced.
 	AllPatterns() bool
 }
 
-// BatchValidator is the batch.RecordCheck of one batch. It never waits. If the local copy of the registry
-// may be out of date, it returns batch.ErrUndecided, and the caller tries again after CatchUp.
+// BatchValidator is the batch.RecordCheck of one batch. It never blocks. If the local copy of the
+// registry may be stale, it returns batch.ErrUndecided, and the caller retries after CatchUp.
 type BatchValidator struct {
 	registry   Registry
 	state      *state.State // may be nil
 	topic      string
 	payload    bool
 	key, value keyOrValue
-	// parsedSchemas keeps the parsed schemas of this batch. Without it, a registry cache that is too small
-	// for them all would parse a schema again whenever the id changes between records.
+	// parsedSchemas retains the parsed schemas of this batch. Without it, a registry cache that is
+	// too small for all of them would parse a schema again whenever the id changes between records.
 	parsedSchemas map[version]schema.Schema
 	parsedBytes   int
-	// reserved is the memory of this attempt. If that was too little, wanted is the memory for the
-	// next attempt.
+	// reserved is the memory reserved for this attempt. If that was too little, wanted is the
+	// amount for the next attempt.
 	reserved, wanted int
 	extraSchemaBytes int // parsedBytes without the first key schema and value schema
 	patternBudget    schema.PatternBudget
 
 	refreshDue bool  // a periodic refresh must come first
-	caughtUp   bool  // the copy is up to date, so a missing schema is a refusal
+	caughtUp   bool  // the copy is up to date, so a missing schema is an error
 	failure    error // the error of the catch-up
 }
 
@@ -82,7 +85,7 @@ type keyOrValue struct {
 	parsed  schema.Schema // nil if only the id is checked
 }
 
-// New returns the check of a topic's batch.
+// New returns the validator for one batch of a topic.
 func New(r Registry, topic string, rules *config.TopicSchemas, now func() time.Time) *BatchValidator {
 	c := &BatchValidator{
 		registry: r, topic: topic, payload: rules.Payload, patternBudget: schema.PatternBudget{Now: now},
@@ -96,8 +99,8 @@ func New(r Registry, topic string, rules *config.TopicSchemas, now func() time.T
 	return c
 }
 
-// CatchUp updates the registry's copy after batch.ErrUndecided. It reports whether another attempt
-// may have a different result.
+// CatchUp updates the local copy of the registry after batch.ErrUndecided. It reports whether
+// another attempt may have a different result.
 func (c *BatchValidator) CatchUp(ctx context.Context) bool {
 	// Release the parsed schemas, so that they take no memory while the caller waits.
 	c.parsedSchemas, c.parsedBytes, c.extraSchemaBytes, c.key.hasLast, c.value.hasLast = nil, 0, 0, false, false
@@ -109,7 +112,7 @@ func (c *BatchValidator) CatchUp(ctx context.Context) bool {
 		return false
 	}
 	err := c.registry.CatchUp(ctx, !c.refreshDue)
-	if !c.refreshDue { // a failed refresh leaves the older copy
+	if !c.refreshDue { // after a failed periodic refresh, the stale copy is used
 		c.caughtUp, c.failure = err == nil, err
 	}
 	c.state, _ = c.registry.Current()
@@ -199,7 +202,7 @@ func (c *BatchValidator) checkFrame(s *keyOrValue, f schema.Frame) error {
 		return nil
 	}
 	if s.parsed.Type() == schema.JSON {
-		tree, _ := schema.CheckValueCount(p.Bytes) // Validate refuses the same, and builds no tree
+		tree, _ := schema.CheckValueCount(p.Bytes) // Validate returns the same error without building a tree
 		if err := c.checkReservedMemory(tree); err != nil {
 			return err
 		}
@@ -207,15 +210,15 @@ func (c *BatchValidator) checkFrame(s *keyOrValue, f schema.Frame) error {
 	switch err := s.parsed.Validate(p); {
 	case err == nil:
 		return nil
-	case s.Strategy == config.RecordNameStrategy: // any user's schema will do, and err names its fields
+	case s.Strategy == config.RecordNameStrategy: // err could reveal the fields of another user's schema
 		return fmt.Errorf(schemaMismatch+"%s", nameOf(f))
 	default:
 		return fmt.Errorf(schemaMismatch+"%s: %w", nameOf(f), err)
 	}
 }
 
-// findSchema looks up the schema that a frame names, and stores it in s. With the record name
-// strategies, the subject follows from the schema, and is checked afterwards.
+// findSchema looks up the schema that a frame refers to, and stores it in s. With the record name
+// strategies, the subject is derived from the schema and is checked afterwards.
 func (c *BatchValidator) findSchema(s *keyOrValue, f schema.Frame) (err error) {
 	s.hasLast, s.parsed = false, nil
 	var v state.Version
@@ -269,8 +272,8 @@ func (c *BatchValidator) parseAndKeep(v version, f schema.Frame) (schema.Schema,
 	return parsed, c.checkReservedMemory(0)
 }
 
-// checkRecordName checks a schema under a record name strategy. Its error names no subject, because
-// the producer may have no permission to know it.
+// checkRecordName checks a schema under a record name strategy. Its error does not include the
+// subject, which the producer may not be authorized to see.
 func (c *BatchValidator) checkRecordName(s *keyOrValue, f schema.Frame, message []int) error {
 	subject := s.parsed.RecordName(message)
 	if subject == "" {
@@ -285,8 +288,8 @@ func (c *BatchValidator) checkRecordName(s *keyOrValue, f schema.Frame, message 
 	return nil
 }
 
-// missingSchemaError reports a missing schema. That is a refusal only if the copy is known to be up
-// to date, and otherwise batch.ErrUndecided.
+// missingSchemaError returns the error for a missing schema. It rejects the record only if the
+// local copy is known to be up to date, and otherwise returns batch.ErrUndecided.
 func (c *BatchValidator) missingSchemaError(format string, args ...any) error {
 	switch {
 	case c.caughtUp:
@@ -304,7 +307,7 @@ func nameOf(f schema.Frame) string {
 	return strconv.Itoa(int(f.ID))
 }
 
-// RedactRecord cuts from the text of a refusal the part that may quote the record.
+// RedactRecord removes the part of a validation error message that may quote the record.
 func RedactRecord(reason string) string {
 	before, after, found := strings.Cut(reason, schemaMismatch)
 	if !found {

@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// laggingRegistry is a copy that gets the leader's state only by a catch-up.
+// laggingRegistry is a local copy that gets the leader's state only through a catch-up.
 type laggingRegistry struct {
 	copy, leader *state.State
 	due          bool
@@ -62,7 +62,7 @@ func registry(t *testing.T) (s *state.State, guid []byte) {
 	return s, guid
 }
 
-// validateBatch does what the broker does with a batch, and returns the error of its last value.
+// validateBatch validates a batch as the broker does, and returns the error for its last value.
 func validateBatch(r Registry, rules config.TopicSchemas, headers []batch.Header, values ...string) (err error) {
 	rules.Value.Validate = true
 	c := New(r, "t", &rules, time.Now)
@@ -162,7 +162,8 @@ func TestErrorDoesNotLeakAnotherTopicsSchema(t *testing.T) {
 }
 
 func TestABatchParsesEachSchemaOnce(t *testing.T) {
-	// alternate checks records that take turns among schemas, with a cache that holds only one.
+	// alternate checks records that alternate between schemas, with a cache that holds only one
+	// schema.
 	alternate := func(schemas, docBytes, records int) (allocations float64, err error) {
 		s := state.New(0)
 		for id := 1; id <= schemas; id++ {

@@ -24,12 +24,12 @@ type Pair struct {
 	KeyPEM, CertPEM string
 }
 
-// NewCA returns a self-signed authority.
+// NewCA returns a self-signed CA.
 func NewCA(name string, edits ...func(*x509.Certificate)) *Pair {
 	return (*Pair)(nil).Issue(name, append(edits, AsCA)...)
 }
 
-// AsCA makes Issue return an intermediate authority.
+// AsCA makes Issue return an intermediate CA.
 func AsCA(c *x509.Certificate) { c.IsCA, c.BasicConstraintsValid = true, true }
 
 // ValidDays makes a certificate valid between two days, counted from now.
@@ -58,7 +58,7 @@ func (ca *Pair) Issue(name string, edits ...func(*x509.Certificate)) *Pair {
 	return ca.Certify(Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), name, edits...)
 }
 
-// Certify is Issue for a key that exists, as when an authority is prolonged or cross-signed.
+// Certify is Issue for an existing key, as when a CA is renewed or cross-signed.
 func (ca *Pair) Certify(key *ecdsa.PrivateKey, name string, edits ...func(*x509.Certificate)) *Pair {
 	p := &Pair{Key: key, Cert: &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},

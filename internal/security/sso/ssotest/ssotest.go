@@ -28,12 +28,12 @@ const clientID, clientSecret = "console", "canary"
 type Claims map[string]any
 
 // Provider serves HTTPS on loopback. Its login page asks for the field "name". The field "claims"
-// may hold JSON that changes the ID token, and "userinfo" JSON that changes the answer of UserInfo.
+// may hold JSON that changes the ID token, and "userinfo" JSON that changes the UserInfo response.
 type Provider struct {
 	*httptest.Server
 	key   *certstest.Pair
 	codes sync.Map // the login's form, by code
-	infos sync.Map // the answer of UserInfo, by access token
+	infos sync.Map // the UserInfo response, by access token
 }
 
 // Start runs a provider until the test ends.
@@ -74,7 +74,7 @@ func (p *Provider) serve(w http.ResponseWriter, r *http.Request) {
 			`"userinfo_endpoint":"%[1]s/userinfo"}`, p.URL)
 	case "/userinfo":
 		if info, ok := p.infos.Load(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")); ok {
-			_ = json.NewEncoder(w).Encode(info) // the client reports a broken answer
+			_ = json.NewEncoder(w).Encode(info) // the client reports a truncated response
 		} else {
 			w.WriteHeader(http.StatusUnauthorized)
 		}

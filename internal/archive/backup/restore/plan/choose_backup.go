@@ -1,5 +1,7 @@
-// Package plan makes the decisions of a restore: which backups (points) it reads, which topics it
-// creates, what each partition copies, and how open transactions end.
+// Package plan makes the decisions of a restore, without any I/O: which backups it reads (Choices),
+// which topics it creates (Make), which offsets each partition ingests (PartitionRanges), how open
+// transactions end (Source.CommitMarkers, CloseGap), and what the controller does next (Next).
+// Package restore executes them.
 package plan
 
 import (
@@ -12,7 +14,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// ValidateRequest refuses a request that contradicts itself.
+// ValidateRequest rejects a request whose options contradict each other.
 func ValidateRequest(q kctlmsg.RestoreRequest) error {
 	reason := ""
 	switch {
@@ -33,12 +35,13 @@ func ValidateRequest(q kctlmsg.RestoreRequest) error {
 	return &controller.RequestError{Reason: reason}
 }
 
-// Choice names the one or two backups that a restore reads; see Source. A zero name means no
+// Choice identifies the one or two backups that a restore reads; see Source. A zero name means no
 // backup.
 type Choice struct{ Base, Next metadata.ObjectName }
 
-// CanChoose reports whether the headers of some consecutive backups give the same first choice as
-// those of all would. hasOldest and hasNewest say that the store has no earlier and no later one.
+// CanChoose reports whether the headers of some consecutive backups yield the same first choice as
+// the headers of all backups would. hasOldest and hasNewest indicate that the store has no earlier
+// and no later backup, respectively.
 func CanChoose(heads []archive.BackupHeader, q kctlmsg.RestoreRequest, hasOldest, hasNewest bool) bool {
 	earlier, later := false, hasNewest
 	for _, h := range heads {
@@ -52,15 +55,15 @@ func CanChoose(heads []archive.BackupHeader, q kctlmsg.RestoreRequest, hasOldest
 	return earlier && later || hasOldest && hasNewest
 }
 
-// isLastResort reports whether a request takes h only if there is no other point. The point of a
+// isLastResort reports whether a request uses h only if there is no other backup. The backup of a
 // deleted topic must not displace the backup of a cluster.
 func isLastResort(h archive.BackupHeader, q kctlmsg.RestoreRequest) bool {
 	return h.Deletion && q.Topic == ""
 }
 
-// Choices lists the backups that fit a request, the best first. The restore of a single topic takes
-// the first choice that has the topic. heads are the headers of consecutive backups, oldest first,
-// for which CanChoose is true. line is the descent of the store's owner.
+// Choices lists the backups that match a request, the best first. The restore of a single topic
+// takes the first choice that has the topic. heads are the headers of consecutive backups, oldest
+// first, for which CanChoose is true. lineage is the lineage of the store's owner.
 func Choices(heads []archive.BackupHeader, q kctlmsg.RestoreRequest, lineage archive.Lineage) ([]Choice, error) {
 	if q.Backup != "" && !q.Exact {
 		return choicesByName(heads, q)
@@ -84,8 +87,8 @@ func Choices(heads []archive.BackupHeader, q kctlmsg.RestoreRequest, lineage arc
 			}
 			choices = append(choices, Choice{Base: h.Name})
 			if q.Exact && next.Generation == h.Name.Generation {
-				// Backups of different owners of the store are not combined: after a take-over, the same
-				// offsets may hold other records.
+				// Backups of different owners of the store are not combined: after a takeover, the
+				// same offsets may hold different records.
 				choices[len(choices)-1].Next = next
 			}
 		}
@@ -110,10 +113,10 @@ func Choices(heads []archive.BackupHeader, q kctlmsg.RestoreRequest, lineage arc
 	return nil, archive.NotFoundf("the object store contains no backups")
 }
 
-// checkNotEmptied refuses to restore a whole cluster from the newest backup if that has no topics
-// and an older backup has some. Scheduled backups go on after somebody has deleted all topics, so
-// the newest is probably not the one that the user wants. The user can still ask for it by name or
-// time.
+// checkNotEmptied rejects restoring a whole cluster from the newest backup if that has no topics
+// and an older backup has some. Scheduled backups continue after somebody has deleted all topics,
+// so the newest is probably not the one that the user wants. The user can still request it by name
+// or time.
 func checkNotEmptied(usable []archive.BackupHeader, q kctlmsg.RestoreRequest) error {
 	if q.Topic != "" || q.AtMs != 0 {
 		return nil
@@ -149,8 +152,8 @@ func skippedPartial(heads []archive.BackupHeader, chosen metadata.ObjectName, q 
 	return newest, false
 }
 
-// TopicNotFound returns the error for a topic that none of the backups from Choices has. The message says
-// which backups were not searched.
+// TopicNotFound returns the error for a topic that none of the backups from Choices has. The
+// message mentions which backups were not searched.
 func TopicNotFound(heads []archive.BackupHeader, q kctlmsg.RestoreRequest) error {
 	if q.Backup != "" && !q.Exact {
 		return archive.NotFoundf("backup %s does not contain topic %s", q.Backup, q.Topic)

@@ -13,35 +13,37 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// A lost piece takes markers with it. A transaction that lacks its marker would end with the next
-// one of its producer, and an aborted transaction would then be committed. So each transaction that
-// is open where a gap begins gets a marker in the gap, unless it is known to go on after it. Its
-// outcome is mostly known: the catalog says from which offset on each piece has aborted
-// transactions, and which are open at the end. A transaction that is none of these was committed.
-// If the outcome is unknown, the transaction is aborted, and a note says so.
+// A lost data object may contain transaction markers. A transaction without its marker would end
+// together with its producer's next transaction, so an aborted transaction could be committed. Each
+// transaction that is open where a gap begins therefore gets a marker in the gap, unless it is
+// known to continue after the gap.
+//
+// The outcome is usually known: the catalog records the offset from which each data object has
+// aborted transactions, and which transactions are open at the end. A transaction that is neither
+// was committed. If the outcome is unknown, the transaction is aborted, and a note reports that.
 
-// Gap is a range of offsets whose piece cannot be read.
+// Gap is a range of offsets whose data object cannot be read.
 type Gap struct {
 	archive.Range
-	AbortedFrom int64 // as in archive.DataObject; 0 if that is unknown
+	AbortedFrom int64 // as in archive.DataObject; 0 if unknown
 	Cause       error
 }
 
-// GapOf returns the gap that a piece leaves from an offset on.
+// GapOf returns the gap that a lost data object leaves, starting at the offset from.
 func GapOf(p archive.DataObject, from int64, cause error) Gap {
 	return Gap{archive.Range{Start: max(from, p.Start), End: p.End}, p.AbortedFrom, cause}
 }
 
-// AfterGap is what the rest of a partition says about the transactions that are open before a gap.
-// The zero value knows nothing.
+// AfterGap is what the rest of a partition reveals about the transactions that are open before a
+// gap. The zero value means that nothing is known.
 type AfterGap struct {
 	Aborted   []files.AbortedTxn // those with a marker after the gap
 	Producers []producer.Info    // at the end of the catalog
-	// UnknownFrom is the lowest first offset of a transaction that Aborted may lack.
+	// UnknownFrom is the lowest first offset of a transaction that may be missing from Aborted.
 	UnknownFrom int64
 }
 
-// ClosedGap is a gap with the markers that take its last offsets.
+// ClosedGap is a gap with the transaction markers that occupy its last offsets.
 type ClosedGap struct {
 	Gap
 	Markers []batch.Batch
@@ -69,7 +71,7 @@ func CloseGap(g Gap, open []producer.Info, after AfterGap) (ClosedGap, error) {
 		return c, archive.Rejectedf("offsets %v are lost, and the range is too small to hold abort markers for the %d "+
 			"transactions that may have been aborted in it: %v", g.Range, len(aborts), g.Cause)
 	}
-	for ; int64(len(commits)) > room; commits = commits[1:] { // most of them go on after the gap
+	for ; int64(len(commits)) > room; commits = commits[1:] { // most of them continue after the gap
 		c.Unknown = append(c.Unknown, commits[0].TxnFirst)
 	}
 	for i, p := range slices.Concat(aborts, commits) {
@@ -98,7 +100,7 @@ func (c ClosedGap) EncodeMarkers(epoch metadata.LeaderEpoch) []byte {
 	return AssignOffsets(c.Markers, c.End-int64(len(c.Markers)), epoch)
 }
 
-// FillerBatches returns the batches that take a log past the gap.
+// FillerBatches returns the batches that advance a log past the gap.
 func (c ClosedGap) FillerBatches(epoch metadata.LeaderEpoch) []byte {
 	if len(c.Markers) == 0 {
 		return batch.NewFiller(c.Start, c.End, int32(epoch))

@@ -11,21 +11,23 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// The old cluster went on uploading after its last backup, and the store has the only copy of those
-// records. A take-over that names no backup adopts them for tiered topics. They are no part of the
-// backup's consistent cut, which matters only for transactions: a later one may be committed in
-// this topic, and lost in another. So a topic with later transactions stays at the backup unless
-// the user accepts that with --partial. That flag adopts all there is, also of topics that are only
-// backed up, and of topics and partitions that no backup knows. A note names whatever is left.
+// The old cluster kept uploading after its last backup, and the store has the only copy of those
+// records. A takeover that specifies no backup adopts them for tiered topics. They lie beyond the
+// backup's consistent end offsets, which matters only for transactions: a later transaction may be
+// committed in one topic, and lost in another. So a topic with later transactions is restored only
+// up to the backup, unless the user accepts that risk with --partial. That flag adopts all later
+// uploads, including those of topics that are only backed up, and of topics and partitions that are
+// in no backup. A note reports whatever is not restored.
 
-// TakesOverNewest reports whether a request is for a take-over of the store's newest state.
+// TakesOverNewest reports whether a request is for a takeover of the store's newest state.
 func TakesOverNewest(q kctlmsg.RestoreRequest) bool {
 	return q.TakeOver && q.Backup == "" && q.AtMs == 0
 }
 
-// checkLastOwner refuses to take over from a backup of an earlier owner than the last one, unless
-// the user has named that backup. The last owner may have abandoned its records. The take-overs
-// that this cluster has cancelled do not count: they have uploaded only copies.
+// checkLastOwner rejects a takeover from the backup of an owner other than the last one, unless the
+// user has specified that backup. The last owner may have abandoned its records. Takeovers that
+// this cluster has cancelled do not count, because they have uploaded only copies of existing
+// records.
 func (p *planner) checkLastOwner() error {
 	chosen, claim := p.Source.Main().Name, metadata.ArchivesOf(p.View.Image).Ownership()
 	uploaded := slices.ContainsFunc(p.LaterUploads.Generations, func(g uint32) bool {
@@ -94,7 +96,8 @@ func (p *planner) planLaterTopics() error {
 	return nil
 }
 
-// enableTieringForLaterUploads turns tiering on for a topic that began to upload only after the backup.
+// enableTieringForLaterUploads enables tiered storage for a topic that began to upload only after
+// the backup.
 func (p *planner) enableTieringForLaterUploads(t Topic, configs map[string]string, settings config.TopicConfig) (changed bool) {
 	_, known := t.Backup.Image.TopicByID(t.ID)
 	archived := settings.Archive.Tiered || settings.Archive.Backup || settings.Retention.Compact
@@ -111,8 +114,8 @@ func (p *planner) enableTieringForLaterUploads(t Topic, configs map[string]strin
 	return true
 }
 
-// adoptedPointers returns the pointer that each partition of a topic adopts, and warns of the later
-// uploads that are left behind. The topic adopts none unless it is tiered or backed up.
+// adoptedPointers returns the pointer that each partition of a topic adopts, and warns about later
+// uploads that are not restored. The topic adopts none unless it is tiered or backed up.
 func (p *planner) adoptedPointers(t Topic, a config.TopicArchive) []metadata.ArchivePointer {
 	pointers, all := make([]metadata.ArchivePointer, len(t.Partitions)), make([]archive.LaterPartition, len(t.Partitions))
 	transactions := false
@@ -128,7 +131,8 @@ func (p *planner) adoptedPointers(t Topic, a config.TopicArchive) []metadata.Arc
 		if adopts {
 			pointers[i] = base.Pointer
 		}
-		// Without a catalog, the pieces of a compacted log may be a part of an upload that starts over.
+		// Without a catalog, the data objects of a compacted log may be only part of an upload of
+		// the full log.
 		if p.Request.Partial && (a.Tiered || !p.Source.Compacted(t.ID)) {
 			later.Pointer = later.ExtendedPointer
 		}

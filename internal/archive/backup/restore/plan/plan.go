@@ -28,8 +28,8 @@ type Input struct {
 	Request kctlmsg.RestoreRequest
 	Source  Source
 	Headers []archive.BackupHeader // the headers of the backups near the chosen one, oldest first
-	// EarlierTopicBackup is an older backup that has a different topic of the requested name, such as one
-	// that was deleted and recreated. It is nil if none was found.
+	// EarlierTopicBackup is an older backup that has a different topic with the requested name,
+	// such as one that was deleted and recreated. It is nil if none was found.
 	EarlierTopicBackup *archive.BackupHeader
 	// Newest is the metadata of the newest backup in the store. Clients may have seen its leader
 	// epochs, so the restored topics get higher ones.
@@ -38,11 +38,11 @@ type Input struct {
 	// that of its owner object.
 	Generation, OwnerGeneration uint32
 	NewestMillis                int64                // the time of the newest object that is known
-	LaterUploads                archive.LaterUploads // only if TakesOverNewest, or with Skipped
-	Lineage                     archive.Lineage      // the descent of the store's owner
-	// SkipsAbandoned says that later backups of the same generation are abandoned.
+	LaterUploads                archive.LaterUploads // set only if TakesOverNewest is true, or with Skipped
+	Lineage                     archive.Lineage      // the lineage of the store's owner
+	// SkipsAbandoned indicates that later backups of the same generation are abandoned.
 	SkipsAbandoned bool
-	// Skipped is the error of a newer backup that was meant, and cannot be read.
+	// Skipped is the error of a newer backup that matched the request, but cannot be read.
 	Skipped  error
 	Warnings []metadata.RestoreNote // from the reading of the store
 	// DataObjectBytes is karst.store.readDataObject.bytes, or 0 if this cluster will not upload during the restore.
@@ -61,11 +61,11 @@ type Plan struct {
 
 // planner builds the one metadata command that begins a restore.
 //
-// That command carries all others: those that create the topics, and for a whole cluster those that
-// add settings and users. They take effect together, so a crash cannot leave half of the topics
-// created. The planner applies each command to its own copy of the metadata, in View. Later
+// That command contains all others: those that create the topics, and for a whole cluster those
+// that add settings and users. They take effect atomically, so a crash cannot leave half of the
+// topics created. The planner applies each command to its own copy of the metadata, in View. Later
 // decisions then see the effect of earlier ones, such as restored defaults, and a command that
-// would be refused fails the plan, also in a dry run.
+// would be rejected fails the plan, also in a dry run.
 type planner struct {
 	Input
 	Plan
@@ -74,7 +74,7 @@ type planner struct {
 	laterTopics map[uuid.UUID]int // see countLaterPartitions
 	// fewerReplicas counts the topics that had more replicas than this cluster has brokers.
 	fewerReplicas int
-	weaker        []string // the settings that warnAboutWeakerDefaults has named
+	weaker        []string // the settings that warnAboutWeakerDefaults has reported
 }
 
 func newPlanner(in Input) *planner {
@@ -90,8 +90,8 @@ func newPlanner(in Input) *planner {
 	return p
 }
 
-// Make plans a restore. The request must have passed ValidateRequest. If it names a topic, in.Source must
-// have that topic.
+// Make plans a restore. The request must have passed ValidateRequest. If it names a topic,
+// in.Source must have that topic.
 func Make(in Input) (Plan, error) {
 	p := newPlanner(in)
 	p.ageMillis = max(0, in.NowMillis-in.Source.Main().TimeMillis)
@@ -121,7 +121,8 @@ func Make(in Input) (Plan, error) {
 	}
 	p.warnAboutFewerReplicas()
 	if p.ageMillis >= time.Second.Milliseconds() {
-		// The note has no figure: users read it in a dry run, and the age grows until the start.
+		// The note omits the value, because users read it in a dry run, and the age grows until the
+		// restore starts.
 		p.notef("", "The backup's age is added to retention.ms, so that restored records do not expire immediately.")
 	}
 	if q.Exact {
@@ -165,8 +166,8 @@ func (p *planner) notef(topic, format string, args ...any) {
 	p.Notes = append(p.Notes, kctlmsg.Note{Topic: topic, Text: fmt.Sprintf(format, args...)})
 }
 
-// warnf is like notef, for something that the restored data will lack. The warning is also saved in
-// the metadata, so the restore's status shows it.
+// warnf is like notef, for something that will be missing from the restored data. The warning is
+// also saved in the metadata, so the restore's status shows it.
 func (p *planner) warnf(topic, format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	p.Notes = append(p.Notes, kctlmsg.Note{Topic: topic, Text: text})
@@ -372,7 +373,7 @@ func (p *planner) topic(t Topic, name string) error {
 	return p.addCommands(create)
 }
 
-// TieringWindow returns how many bytes of a partition a restore lets gather on a disk before it
+// TieringWindow returns how many bytes of a partition a restore lets accumulate on a disk before it
 // waits for their upload. It is 0 for a topic that stays on the disks.
 func TieringWindow(c *config.TopicConfig, dataObjectBytes int64) int64 {
 	if policy := (archive.UploadPolicy{TopicArchive: c.Archive}); !policy.Tiered || !policy.UploadsEnabled() {

@@ -102,7 +102,7 @@ func TestRestoredRecordsDoNotExpireImmediately(t *testing.T) {
 	}
 }
 
-// A take-over shares no leader epoch and no generation with the lost cluster.
+// A takeover shares no leader epoch and no generation with the lost cluster.
 func TestTakeoverUsesNewLeaderEpochsAndGeneration(t *testing.T) {
 	backup := backupWith(t, 0, 10, map[string]string{"remote.storage.enable": "true"})
 	newest := apply(t, emptyCluster(t), metadata.CreateTopic{
@@ -133,7 +133,7 @@ func TestChoices(t *testing.T) {
 	}
 	for _, c := range []struct {
 		q    kctlmsg.RestoreRequest
-		want string // the indexes of each point and its next, or a part of the error
+		want string // the indexes of each choice's backups, or a part of the error
 	}{
 		{kctlmsg.RestoreRequest{}, "4+0 2+0 1+0 "},
 		{kctlmsg.RestoreRequest{Partial: true, AtMs: 39}, "3+0 2+0 1+0 "},
@@ -179,8 +179,8 @@ func outcomes(t *testing.T, markers []batch.Batch) (text string) {
 	return text
 }
 
-// A restore commits what its point had decided to commit, and aborts what else is open, offsets
-// too.
+// A restore commits the transactions that the backup shows as decided to commit, and aborts all
+// other open ones, including their offsets.
 func TestOnlyDecidedTransactionsAreCommitted(t *testing.T) {
 	backup := backupWith(t, 0, 10, nil)
 	var open []producer.Info
@@ -208,8 +208,8 @@ func hasNote(p Plan, words string) bool {
 	})
 }
 
-// A restore says when it passes over newer records or an older topic of that name, and takes no
-// emptied backup unasked.
+// A restore warns when it skips newer records or an older topic with the same name, and uses a
+// backup without topics only on request.
 func TestSkippedNewerPartialBackupsAreReported(t *testing.T) {
 	backup := backupWith(t, 0, 10, nil)
 	heads := []archive.BackupHeader{

@@ -21,8 +21,9 @@ func (p *planner) setRegistryOwnership(t Topic, name string, configs map[string]
 	}
 }
 
-// warnAboutOtherRegistry adds a note if a single topic is restored into a cluster that lacks the
-// backup's schema registry topic. The schema ids in the records then mean other schemas, or none.
+// warnAboutOtherRegistry adds a note if a single topic is restored into a cluster that does not
+// have the backup's schema registry topic. The schema ids in the records then refer to different
+// schemas, or to none.
 func (p *planner) warnAboutOtherRegistry(t Topic) {
 	from, here := t.Backup.Image, p.View.Image
 	if from.ClusterID() == here.ClusterID() {

@@ -16,9 +16,9 @@ import (
 const retentionMs = "retention.ms"
 
 // restoredSettings returns the settings for the restored topic. The parameter here has this
-// cluster's defaults: its retention of seven days, for example, would delete records that the old
-// brokers kept for ever. ageMillis is the backup's age, which is added to retention.ms so that no
-// record expires on arrival.
+// cluster's defaults, which must not always apply: a default retention of seven days, for example,
+// would delete records that the old brokers kept indefinitely. ageMillis is the backup's age, which
+// is added to retention.ms so that no record expires as soon as it is restored.
 func (t Topic) restoredSettings(here config.Layers, hasStore bool, ageMillis int64) map[string]string {
 	set := map[string]string{}
 	for name, was := range t.Backup.Defaults {
@@ -41,8 +41,8 @@ func (t Topic) restoredSettings(here config.Layers, hasStore bool, ageMillis int
 	return here.Topic
 }
 
-// raiseLimit stores a higher limit of retention, with the value to go back to. Going back deletes
-// records, so it is left to the user, whom a finding reminds.
+// raiseLimit stores a higher retention limit, together with the original value. Reverting to that
+// value deletes records, so it is left to the user, who is reminded by a finding.
 func raiseLimit(set map[string]string, name string, to int64) {
 	old := config.ParseStored(set[name])
 	raised := config.StoredValue{Value: strconv.FormatInt(to, 10), Origin: config.OriginRaisedByRestore, Before: old.Before}
@@ -55,8 +55,9 @@ func raiseLimit(set map[string]string, name string, to int64) {
 	}
 }
 
-// warnAboutWeakerDefaults names each default of this cluster with which a restored topic promises less
-// than it did. Such settings are the operator's choice, so the restore does not override them.
+// warnAboutWeakerDefaults reports each default of this cluster that gives a restored topic weaker
+// guarantees than it had. Such settings are the operator's choice, so the restore does not override
+// them.
 func (p *planner) warnAboutWeakerDefaults(t Topic, c metadata.CreateTopic) {
 	layers := p.View.Layers()
 	layers.Topic, layers.DefaultMinISR = c.Configs, metadata.DefaultMinISR(len(c.Partitions[0]))
@@ -74,8 +75,9 @@ func (p *planner) warnAboutWeakerDefaults(t Topic, c metadata.CreateTopic) {
 	}
 }
 
-// extendRetention makes room for the records that a topic gets beyond the backup whose settings it
-// has. The old cluster has kept them, perhaps by a retention that was raised after that backup.
+// extendRetention raises a topic's retention to cover the records that it gets beyond the backup
+// from which its settings come. The old cluster kept those records, perhaps because its retention
+// was raised after that backup.
 func (p *planner) extendRetention(t Topic, c metadata.CreateTopic, s config.TopicConfig, adopted []metadata.ArchivePointer) {
 	if !s.Retention.Delete || metadata.IsKarstInternal(t.Name) {
 		return
@@ -102,7 +104,7 @@ func (p *planner) extendRetention(t Topic, c metadata.CreateTopic, s config.Topi
 	}
 	if limit := s.Retention.Bytes; limit >= 0 && bytes > limit {
 		raise("retention.bytes", limit+bytes)
-		if s.Archive.Tiered { // the limit of the disks must not rise with it
+		if s.Archive.Tiered { // the local limit must not rise with it
 			raiseLimit(c.Configs, "local.retention.bytes", s.Archive.LocalBytes)
 		}
 	}
@@ -111,10 +113,10 @@ func (p *planner) extendRetention(t Topic, c metadata.CreateTopic, s config.Topi
 	}
 }
 
-// reconcileSettings changes the settings of a restored topic until this cluster can use them, and warns
-// of each change. The old cluster may have run with a conflict, since a broker's default can change
-// after a topic has set its own value. Keeping the conflict would not do: a broker then ignores all
-// settings of the topic, its retention too.
+// reconcileSettings changes the settings of a restored topic until this cluster can use them, and
+// warns about each change. The old cluster may have run with conflicting settings, because a broker
+// default can change after a topic has set its own value. The conflict cannot be kept, because a
+// broker would then ignore all settings of the topic, including its retention.
 func (p *planner) reconcileSettings(topic string, configs map[string]string) config.TopicConfig {
 	const minLag, maxLag = "min.compaction.lag.ms", "max.compaction.lag.ms"
 	layers := p.View.Layers()
@@ -143,8 +145,8 @@ func (p *planner) reconcileSettings(topic string, configs map[string]string) con
 }
 
 // clusterSettings returns the commands that restore the cluster-wide broker settings, the settings
-// of groups and of client metrics, and the revoked logins. from is the backup's metadata, and here
-// is this cluster's. A setting that this cluster already has keeps its value.
+// of groups and of client metrics, and the revoked sessions. from is the backup's metadata, and
+// here is this cluster's. A setting that this cluster already has keeps its value.
 func clusterSettings(from, here *metadata.Image, hasStore bool) (cs []metadata.Command) {
 	for r := range from.ConfigResources() {
 		_, noID := strconv.Atoi(r.Name)
@@ -163,7 +165,7 @@ func clusterSettings(from, here *metadata.Image, hasStore bool) (cs []metadata.C
 			cs = append(cs, metadata.SetConfigs{Resource: r, Set: set})
 		}
 	}
-	// New JSON keys must get the bytes of the restored ones.
+	// New records with JSON keys must be encoded to the same bytes as the restored ones.
 	defaults := metadata.Resource{Type: metadata.ResourceBroker}
 	if from.Configs(defaults)[config.InitialLevelKey] == "" && here.Configs(defaults)[config.InitialLevelKey] != "" {
 		cs = append(cs, metadata.SetConfigs{Resource: defaults, Delete: []string{config.InitialLevelKey}})
@@ -172,8 +174,9 @@ func clusterSettings(from, here *metadata.Image, hasStore bool) (cs []metadata.C
 	return cs
 }
 
-// addSecurity adds the backup's users, ACLs, quotas and tokens that this cluster lacks. A user who
-// already exists here gets none of the backup's passwords, not even for another SASL mechanism.
+// addSecurity adds the backup's users, ACLs, quotas and tokens that this cluster does not have. A
+// user who already exists here gets none of the backup's passwords, not even for another SASL
+// mechanism.
 func (p *planner) addSecurity(from, here *metadata.Security) error {
 	users, kept := map[string]bool{}, map[string]bool{}
 	for c := range here.Users.All() {
@@ -215,7 +218,7 @@ func missingRecords[T metadata.SecurityRecord](from, here metadata.SecurityTable
 // maxSecretsListed bounds the length of the warning, which is saved in the metadata.
 const maxSecretsListed = 50
 
-// warnAboutSecrets names the secret settings that the old cluster had, and that no backup holds.
+// warnAboutSecrets lists the secret settings that the old cluster had, and that no backup contains.
 func (p *planner) warnAboutSecrets() {
 	settings := p.Source.Main().OmittedSecrets()
 	if more := len(settings) - maxSecretsListed; more > 0 {

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A restore keeps or names the old brokers' promises, and its extra retention stays until a user
-// ends it.
+// A restore keeps the guarantees of the old brokers' defaults or warns about them, and its extended
+// retention stays until a user resets it.
 func TestOldBrokerDefaultsAreKeptOrReported(t *testing.T) {
 	backup := backupWith(t, 0, 10, map[string]string{"cleanup.policy": "compact"})
 	backup.Defaults = map[string]string{

@@ -14,13 +14,13 @@ import (
 
 // Source is the one or two backups that a restore reads.
 //
-// Point is restored completely. Next is set only with --exact, which restores to a time between two
-// backups. Of Next, each partition gets the records that follow those of Base, up to the first
+// Base is restored completely. Next is set only with --exact, which restores to a time between two
+// backups. From Next, each partition gets the records that follow those of Base, up to the first
 // batch whose timestamp is after UntilMillis. Either backup may be nil.
 //
-// Reading only Next and stopping by timestamp would not do. Producers choose the timestamps, so one
-// old record with a timestamp in the future would cut off everything after it. Point also has the
-// records that were deleted before Next was made.
+// Reading only Next and stopping by timestamp would not work. Producers choose the timestamps, so
+// one old record with a timestamp in the future would exclude everything after it. Base also has
+// the records that were deleted before Next was made.
 type Source struct {
 	Base, Next  *archive.Backup
 	UntilMillis int64
@@ -36,10 +36,10 @@ func (s Source) backups() []*archive.Backup {
 	return slices.DeleteFunc([]*archive.Backup{s.Base, s.Next}, func(p *archive.Backup) bool { return p == nil })
 }
 
-// Topic is a topic as a backup has it.
+// Topic is a topic as it appears in a backup.
 type Topic struct {
 	*metadata.Topic
-	// Backup is the older of the two backups that have the topic. It is the newer backup if only that one
+	// Backup is the older of the backups that contain the topic, or the newer one if only that
 	// covers the topic's records.
 	Backup *archive.Backup
 }
@@ -122,14 +122,14 @@ func (s Source) CompactedTopics(only string) (topics []Topic) {
 	return topics
 }
 
-// NoLimit is the UntilMillis of a span that is copied whole.
+// NoLimit is the UntilMillis of a span that is ingested completely.
 const NoLimit = math.MaxInt64
 
-// Span is a range of offsets to copy from the catalog that Pointer names.
+// Span is a range of offsets to ingest from the catalog that Pointer references.
 type Span struct {
 	Pointer    metadata.ArchivePointer
 	Start, End int64
-	// UntilMillis ends the copy at the first batch with a later timestamp.
+	// UntilMillis ends the ingest at the first batch with a later timestamp.
 	UntilMillis int64
 }
 
@@ -161,17 +161,18 @@ func (s Span) Uncompacted(batches []byte, next int64) (end int64, whole, stopped
 	return next, true, false
 }
 
-// PartitionRanges is the two ranges of offsets that one partition copies: first Base, from the older backup
-// (Source.Base), and then Later, from the newer backup (Source.Next). Either range may be empty.
+// PartitionRanges has the two ranges of offsets that one partition ingests: first Base, from the
+// older backup (Source.Base), and then Next, from the newer backup (Source.Next). Either range may
+// be empty.
 type PartitionRanges struct {
 	ID         metadata.PartitionID // the partition's id in the backup
 	Base, Next Span
-	// HasGap says that the records right after Base were deleted before the next backup was made.
-	// Later is then left empty, so that the restored log has no gap.
+	// HasGap indicates that the records right after Base were deleted before the next backup was
+	// made. Next is then left empty, so that the restored log has no gap.
 	HasGap bool
 }
 
-// RangesOf returns the ranges of offsets that the restore copies for one partition.
+// RangesOf returns the ranges of offsets that the restore ingests for one partition.
 func (s Source) RangesOf(topic uuid.UUID, partition int32) PartitionRanges {
 	p := PartitionRanges{ID: metadata.PartitionID{Topic: topic, Partition: partition}}
 	p.Base, p.Next = spanOf(s.Base, p.ID, NoLimit), spanOf(s.Next, p.ID, s.UntilMillis)
@@ -213,12 +214,12 @@ func spanOf(p *archive.Backup, id metadata.PartitionID, until int64) Span {
 	return s
 }
 
-// LastEpoch is the highest leader epoch that a copied batch can have.
+// LastEpoch returns the highest leader epoch that an ingested batch can have.
 func (p PartitionRanges) LastEpoch() metadata.LeaderEpoch {
 	return max(0, p.Base.Pointer.LastEpoch, p.Next.Pointer.LastEpoch)
 }
 
-// RemainingBytes estimates how many bytes remain to be copied into a log whose end offset is end.
+// RemainingBytes estimates how many bytes remain to be ingested into a log whose end offset is end.
 func (p PartitionRanges) RemainingBytes(end int64) (bytes int64) {
 	for _, s := range []Span{p.Base, p.Next} {
 		if left, all := s.End-max(end, s.Start), s.Pointer.End-s.Pointer.Start; left > 0 && all > 0 {

@@ -44,7 +44,7 @@ type Step int8
 const (
 	StepTakeOver    Step = iota // take over the ownership of the object store
 	StepAwaitIngest             // wait while the leaders append batches and markers
-	StepRequestSync             // make the replicas sync at once
+	StepRequestSync             // make the replicas sync immediately
 	StepAwaitSync
 	StepOpen // open the topics; the restore of a single topic first commits the groups' offsets
 	StepAwaitOpen
@@ -61,9 +61,9 @@ type Counts struct {
 
 // Next returns the controller's next step, and the topics that the step applies to.
 //
-// Nothing is copied once a topic is open, so StepOpen waits until all records are synced and a power
-// cut cannot lose any. The internal topics are opened last, so that coordinators load their groups
-// only after all other topics are open.
+// Nothing is ingested once a topic is open, so StepOpen waits until all records are synced and
+// cannot be lost in a power loss. The internal topics are opened last, so that coordinators load
+// their groups only after all other topics are open.
 func Next(r *metadata.Restore, im *metadata.Image, c Counts) (Step, []metadata.RestoredTopic) {
 	var users, internal []metadata.RestoredTopic
 	var running, usersEnd, anyEnds bool

@@ -19,7 +19,7 @@ func TestTopicsOpenWhenSyncedAndGroupsLast(t *testing.T) {
 			ID: topic.ID, Name: topic.Name, Partitions: [][]metadata.BrokerID{{1}}, Ingest: new(IngestState(metadata.IngestRunning)),
 		})
 	}
-	// next checks the controller's next step, and then changes the copy state of that step's
+	// next checks the controller's next step, and then changes the ingest state of that step's
 	// topics.
 	next := func(c Counts, want Step, names string, steps ...metadata.IngestStep) (topics []metadata.RestoredTopic) {
 		t.Helper()

@@ -8,10 +8,10 @@ import (
 
 // In a consistent backup, each transaction is either undecided or has all its records in the
 // backup. But a decided transaction may have its markers in only some of its partitions, and a
-// restored log with an open transaction would block read_committed consumers for ever. Aborting all
-// that is open would split such a transaction. So a restore looks at the transaction states in the
-// backup's metadata. It commits the open transactions that the coordinator had decided to commit,
-// and aborts all other open ones.
+// restored log with an open transaction would block read_committed consumers indefinitely. Aborting
+// every open transaction would split such a transaction. So a restore looks at the transaction
+// states in the backup's metadata. It commits the open transactions that the coordinator had
+// decided to commit, and aborts all other open ones.
 
 // CommitMarkers returns a commit marker for each producer of a restored log whose open transaction had
 // been decided to commit when the backup was made.
@@ -33,8 +33,8 @@ func commitMarker(p producer.Info, nowMillis int64) batch.Batch {
 }
 
 // AssignOffsets gives the markers consecutive offsets, starting at end, and a leader epoch, and
-// concatenates them. The backed-up cluster must never have used that epoch, because it went on to
-// write other records at these offsets.
+// concatenates them. The backed-up cluster must never have used that epoch, because it later wrote
+// different records at these offsets.
 func AssignOffsets(markers []batch.Batch, end int64, epoch metadata.LeaderEpoch) (batches []byte) {
 	for i, b := range markers {
 		b.SetBaseOffset(end + int64(i))

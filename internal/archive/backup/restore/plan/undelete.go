@@ -25,7 +25,8 @@ type DeletedTopic struct {
 	Logs              []metadata.UndeletedLog
 	// CommittedProducers is as in metadata.Restore.
 	CommittedProducers []int64
-	// FreeBytes has the space on each broker that is known, if all retained logs are evicted.
+	// FreeBytes is the disk space that each broker would have if all retained logs were evicted.
+	// Brokers with unknown space have no entry.
 	FreeBytes map[metadata.BrokerID]int64
 }
 
@@ -71,7 +72,8 @@ func MakeUndelete(in Input, t DeletedTopic) (Plan, error) {
 	return p.Plan, nil
 }
 
-// checkDiskSpace rejects a restore that would fill a disk. The logs that it reads stay until its end.
+// checkDiskSpace rejects a restore that would fill a disk. The retained logs that the restore reads
+// cannot be evicted until it ends.
 func (t DeletedTopic) checkDiskSpace(create metadata.CreateTopic) error {
 	need, sources := map[metadata.BrokerID]int64{}, map[metadata.BrokerID]int64{}
 	for i, l := range t.Logs {
@@ -90,10 +92,10 @@ func (t DeletedTopic) checkDiskSpace(create metadata.CreateTopic) error {
 	return nil
 }
 
-// RetainedSource is what Source is for a backup: the retained logs that an undelete reads.
+// RetainedSource is the counterpart of Source for an undelete: the retained logs that it reads.
 type RetainedSource struct{ *metadata.Restore }
 
-// RangesOf returns the range of offsets that the restore copies for one partition.
+// RangesOf returns the range of offsets that the restore ingests for one partition.
 func (r RetainedSource) RangesOf(topic uuid.UUID, partition int32) PartitionRanges {
 	l := r.Undeleted[partition]
 	sizes := metadata.ArchivePointer{Start: l.Start, End: l.End, LastEpoch: l.LastEpoch, Bytes: l.Bytes}

@@ -1,4 +1,5 @@
-// Package s3test runs an S3 server on loopback, with the faults of objectstest.
+// Package s3test runs an S3 server on loopback for tests, with the fault injection of package
+// objstoretest.
 package s3test
 
 import (
@@ -31,8 +32,8 @@ const (
 	region, accessKey, secretKey = "us-east-1", "karsttest", "karsttestsecret"
 )
 
-// ErrThrottled is a Fault.Err that the server answers with 503 SlowDown. It answers
-// objstore.ErrDenied with 403, and any other error with 500.
+// ErrThrottled is a Fault.Err to which the server responds with 503 SlowDown. It responds to
+// objstore.ErrDenied with 403, and to any other error with 500.
 var ErrThrottled = errors.New("slow down")
 
 // Server is an S3 server with one bucket. A fault rule sees object names without the store's

@@ -1,5 +1,5 @@
-// Package brokertest tests the delivery of share groups through whole brokers.
+// Package brokertest tests share group delivery against complete brokers.
 //
-// Beside the private tests of package delivery, these would make Go compile every package between
-// delivery and karsttest a second time.
+// These tests have their own package because, next to the internal tests of package delivery, they
+// would make Go compile every package between delivery and karsttest a second time.
 package brokertest

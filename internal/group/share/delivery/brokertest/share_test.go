@@ -128,7 +128,7 @@ func TestShareGroupSettings(t *testing.T) {
 			r.want(len(r.heartbeat("b", 0).Assignment.TopicPartitions), want)
 		}, settings...)
 	}
-	run("unusable", func(r *shareFixture) { // the topic does not accept dead letters: the record waits until it does
+	run("unusable", func(r *shareFixture) { // the record waits until the topic accepts dead-letter records
 		_, err := r.adm.CreateTopic(r.Context(), 1, 1, map[string]*string{"errors.deadletterqueue.group.enable": new("false")}, "dlq.closed")
 		r.want(err, nil)
 		r.produce(r.cl, "0")
@@ -255,7 +255,8 @@ func TestShareFetchCountsAgainstTheQuota(t *testing.T) {
 	r.want(s.throttled, true)
 }
 
-// A power failure or an unclean election takes records from the log, and new records get their offsets.
+// A power loss or an unclean leader election removes records from the log, and new records reuse
+// their offsets.
 func TestShareGroupDeliversRecordsAtReusedOffsets(t *testing.T) {
 	for kept, want := range map[int64]string{0: "0-3#1", 1: "1-4#1", 3: "2-2#2 3-6#1", 4: "2-2#2 4-7#1"} {
 		t.Run(fmt.Sprint(kept), func(t *testing.T) {

@@ -1,4 +1,4 @@
-// Package rawlogtest is a partition in memory, for the tests of what reads through rawlog.
+// Package rawlogtest provides an in-memory partition for testing code that reads through rawlog.
 package rawlogtest
 
 import (
@@ -14,7 +14,7 @@ import (
 type Log struct {
 	Start, End int64
 	Batches    []batch.Batch
-	// BeforeFetch may change the log under a reader. Its error fails the fetch.
+	// BeforeFetch may change the log during a read. Its error fails the fetch.
 	BeforeFetch func(offset int64) error
 
 	open    []int64 // the first offset of the open transaction, if there is one
@@ -23,7 +23,7 @@ type Log struct {
 
 const txnProducer = 7
 
-// New makes a log of the words of a script. See Write.
+// New creates a log from the words of a script. See Write.
 func New(script string) *Log { return new(Log).Write(script) }
 
 // Write appends an offset for each word: "k=v" is a record, "k" a tombstone, "+k=v" a record of a
@@ -85,7 +85,7 @@ func (l *Log) Add(b batch.Batch) int64 {
 	return b.BaseOffset()
 }
 
-// Remove takes away the batch at an offset, as compaction does.
+// Remove removes the records of the batch at an offset, as compaction does.
 func (l *Log) Remove(offset int64) {
 	for i, b := range l.Batches {
 		if b.BaseOffset() == offset {
