@@ -453,7 +453,7 @@ func TestOnlyRunChangeHandlesDryRunAndConfirmation(t *testing.T) {
 	if err != nil || len(files) == 0 {
 		t.Fatal(files, err)
 	}
-	own, exempt := regexp.MustCompile(`\("dry-run"\)|\.Confirm\(c,`), strings.Fields("cmdline kafkatools servecmd filecmd")
+	own, exempt := regexp.MustCompile(`\("dry-run"\)|\.Confirm\(c,`), strings.Fields("cmdline kafkatools servecmd storagecmd")
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		if err != nil || own.Match(text) && !slices.Contains(exempt, filepath.Base(filepath.Dir(file))) {

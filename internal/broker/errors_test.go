@@ -26,16 +26,16 @@ import (
 
 // errorPackages are the packages whose errors may reach a handler.
 var errorPackages = []string{
-	"../../storage", "../../storage/commitlog", "../../storage/files", "../../storage/producer", "../../protocol/batch", "../config",
-	"../../cluster", "../../cluster/metadata", "../../cluster/controller", "../../cluster/quorum", "../../cluster/replica",
-	"../group", "../group/coordinator", "../group/streams", "../../txn", "../../txn/coordinator",
-	"../group/share", "../group/share/store", "../group/share/delivery", "../clusterview/telemetry",
+	"storage", "storage/commitlog", "storage/files", "storage/producer", "protocol/batch",
+	"cluster", "cluster/metadata", "cluster/controller", "cluster/quorum", "cluster/replica", "txn", "txn/coordinator",
+	"internal/config", "internal/group", "internal/group/coordinator", "internal/group/streams", "internal/group/share",
+	"internal/group/share/store", "internal/group/share/delivery", "internal/clusterview/telemetry",
 }
 
 func TestEveryDomainErrorHasACode(t *testing.T) {
 	known := errorsInTable(t)
 	for _, dir := range errorPackages {
-		for _, name := range exportedErrors(t, dir) {
+		for _, name := range exportedErrors(t, "../../"+dir) {
 			if !known[name] {
 				t.Errorf("%s is not in the table of errors", name)
 			}
@@ -53,7 +53,7 @@ func errorsInTable(t *testing.T) map[string]bool {
 	}
 	dirs := map[string]string{}
 	for _, im := range f.Imports {
-		dir := strings.Replace(strings.Trim(im.Path.Value, `"`), "github.com/karstlog/karst", "..", 1)
+		dir := strings.Replace(strings.Trim(im.Path.Value, `"`), "github.com/karstlog/karst", "../..", 1)
 		if im.Name != nil {
 			dirs[im.Name.Name] = dir
 		} else {

@@ -368,7 +368,7 @@ func TestEveryHonouredSettingHasATest(t *testing.T) {
 func allTestSources(t *testing.T) (all, outside string) {
 	t.Helper()
 	var own, others strings.Builder
-	err := filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
@@ -385,7 +385,7 @@ func allTestSources(t *testing.T) (all, outside string) {
 		}
 		b, err := os.ReadFile(path)
 		text := &others
-		if filepath.Dir(path) == filepath.Join("..", "config") {
+		if filepath.Dir(path) == filepath.Join("../..", "internal", "config") {
 			text = &own
 		}
 		text.Write(b)
@@ -408,7 +408,7 @@ var unread = map[string]string{
 // A field that no code outside this package reads would be a setting without effect.
 func TestEveryTypedSettingIsRead(t *testing.T) {
 	read := map[string]bool{}
-	root := ".."
+	root := "../.."
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err

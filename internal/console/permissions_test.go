@@ -53,7 +53,7 @@ func submatches(pattern, text string) (found []string) {
 
 // permissionsIn returns the section of a page whose heading begins with "Permissions".
 func permissionsIn(page string) string {
-	_, section, _ := strings.Cut(string(certstest.Must(os.ReadFile("../"+page))), "# Permissions ")
+	_, section, _ := strings.Cut(string(certstest.Must(os.ReadFile("../../"+page))), "# Permissions ")
 	section, _, _ = strings.Cut(section, "\n#")
 	return section
 }
@@ -107,8 +107,10 @@ func TestPermissionsTableIsComplete(t *testing.T) {
 		served = append(served, strings.TrimSuffix(pattern, "{$}"))
 	}
 	registrations := 0
-	for _, dir := range []string{"protocol/kctlmsg", "cluster/wire", "console", "console/*", "node", "node/*"} {
-		for _, path := range certstest.Must(filepath.Glob("../" + dir + "/*.go")) {
+	for _, dir := range []string{
+		"protocol/kctlmsg", "cluster/wire", "internal/console", "internal/console/*", "internal/node", "internal/node/*",
+	} {
+		for _, path := range certstest.Must(filepath.Glob("../../" + dir + "/*.go")) {
 			source := string(certstest.Must(os.ReadFile(path)))
 			if !strings.HasSuffix(path, "_test.go") {
 				served = append(served, submatches(`Method\[.*\]\{\s*(?:Key: )?(\d+)`, source)...)

@@ -19,7 +19,7 @@ func hostileNames() []string {
 	return []string{
 		"..", ".", "../escape", "../../escape", "/tmp/karst-escape", "a/b", "a/../../escape", "./escape", `..\escape`, "escape\x00", "\x00",
 		"..\x00/escape", "escape\n", "%2e%2e%2fescape", "~", "$HOME", "escape name", "escapé", "../raft", "..\u2215escape", "\xff\xfe", "*",
-		strings.Repeat("n", 250), strings.Repeat("../../", 20) + "tmp/escape", strings.Repeat("n", 30_000),
+		strings.Repeat("n", 250), strings.Repeat("../", 20) + "tmp/escape", strings.Repeat("n", 30_000),
 	}
 }
 

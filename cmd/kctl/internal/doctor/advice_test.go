@@ -108,7 +108,7 @@ func TestEveryFindingFixIsTestedOrExempt(t *testing.T) {
 }
 
 func TestExemptFindingsSuggestNoMutatingCommand(t *testing.T) {
-	rules := readRules(t, repository+"/ops/health", ".")
+	rules := readRules(t, repository+"/internal/ops/health", ".")
 	for id := range noCommand {
 		if commands, found := rules.changingCommands(id); !found {
 			t.Errorf("the rule of %s is not found in the source", id)

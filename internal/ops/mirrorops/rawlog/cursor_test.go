@@ -17,7 +17,7 @@ import (
 // A mirror converts legacy message formats, so verification must decode the original as the broker
 // does.
 func TestLegacyMessagesDecodeLikeTheirConvertedBatches(t *testing.T) {
-	files, err := filepath.Glob("../../../protocol/batch/testdata/clients/java-v[01]-*-20.bin")
+	files, err := filepath.Glob("../../../../protocol/batch/testdata/clients/java-v[01]-*-20.bin")
 	if err != nil || len(files) != 8 {
 		t.Fatal(files, err)
 	}
