@@ -5,7 +5,6 @@ import (
 	"go/token"
 	"go/types"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -23,31 +22,43 @@ var (
 // is interpolated into a command must therefore come from humanize.ShellQuote, or be the name of a
 // humanize.Command. quotingExceptions lists the exceptions.
 func TestNamesInPrintedCommandsAreQuoted(t *testing.T) {
-	for _, s := range sources(t) {
+	const file = "internal/ops/health/x.go"
+	enforce(t, checkQuoting, sources(t),
+		violation{file, `var s = "run kctl topic delete " + name`, "quote name"},
+		violation{file, `var s = fmt.Sprintf("%d left: kctl topic delete %s", n, name)`, "quote name"},
+		violation{file, `var s = humanize.Command("kctl topic delete %s %s", name, other)`, "quote other"},
+		violation{file, "", "quotingExceptions: the entry"},
+		violation{file, "", "quotingFuncs: the entry"})
+}
+
+func checkQuoting(r *report, files []source) {
+	funcs, safe := newExceptions(quotingFuncs...), exceptions{}
+	for file, values := range quotingExceptions {
+		for _, value := range values {
+			safe[file+": "+value] = false
+		}
+	}
+	for _, s := range files {
 		if covers("test/...", s.pkg) {
 			continue
 		}
-		bare := map[ast.Expr]bool{}
 		for n := range ast.Preorder(s.file) {
 			for _, e := range interpolatedInCommands(n) {
-				bare[e] = !isQuoted(e) && !slices.Contains(quotingExceptions[s.path], types.ExprString(e))
-			}
-		}
-		for e, wrong := range bare {
-			if wrong {
-				t.Errorf("%s: quote %s with humanize.ShellWord", s.fset.Position(e.Pos()), types.ExprString(e))
+				if call, ok := e.(*ast.CallExpr); ok && funcs.match(types.ExprString(call.Fun)) {
+					continue
+				}
+				if value := types.ExprString(e); !safe.match(s.path + ": " + value) {
+					r.addf("%s: quote %s with humanize.ShellQuote", s.position(e), value)
+				}
 			}
 		}
 	}
+	funcs.reportUnused(r, "quotingFuncs")
+	safe.reportUnused(r, "quotingExceptions")
 }
 
 func endsInCommand(text string) bool {
 	return (strings.Contains(text, "kctl ") || strings.Contains(text, "`")) && openCommand.MatchString(text)
-}
-
-func isQuoted(e ast.Expr) bool {
-	call, ok := e.(*ast.CallExpr)
-	return ok && slices.Contains(quotingFuncs, types.ExprString(call.Fun))
 }
 
 // interpolatedInCommands returns the values that a string concatenation or a formatting call
@@ -93,7 +104,7 @@ func concatenatedText(e ast.Expr) string {
 }
 
 // quotingFuncs are the functions whose results are safe to pass to a shell.
-var quotingFuncs = []string{"humanize.ShellWord", "humanize.Command", "humanize.IDs", "onlyTopic", "directoryOf", "exactACLName"}
+var quotingFuncs = []string{"humanize.ShellQuote", "humanize.IDs", "onlyTopic", "directoryOf", "exactACLName"}
 
 // quotingExceptions lists, by file, the values that need no quoting: the program's own words, and
 // lists of names that are already quoted.
@@ -102,7 +113,6 @@ var quotingExceptions = map[string][]string{
 	"cmd/kctl/internal/admin/tls.go":             {"used"},
 	"cmd/kctl/internal/clustercmd/rotate.go":     {"step", "what"},
 	"cmd/kctl/internal/cmdline/command_hints.go": {"strings.Join(commands, \"` or `kctl \")"},
-	"cmd/kctl/internal/cmdline/validate.go":      {"name"},
 	"cmd/kctl/internal/groupcmd/share.go":        {"a", "c.Name"},
 	"cmd/kctl/internal/metricscmd/metrics.go":    {"file", "name"},
 	"cmd/kctl/internal/securitycmd/token.go":     {"c.Command.Name"},

@@ -2,7 +2,6 @@ package lint
 
 import (
 	"go/ast"
-	"os"
 	"path"
 	"regexp"
 	"strings"
@@ -17,21 +16,23 @@ var (
 	goFile    = regexp.MustCompile(`\b\w+\.go\b`)
 )
 
-// A comment must not name an identifier or a file that was renamed or removed. testdata/foreign-names.txt lists the names
-// of other programs and libraries.
+// A comment must not name an identifier or a file that was renamed or removed.
+// testdata/foreign-names.txt lists the names of other programs and libraries.
 func TestCommentsReferOnlyToExistingNames(t *testing.T) {
-	foreign, err := os.ReadFile("testdata/foreign-names.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	known := map[string]bool{}
-	for name := range strings.FieldsSeq(string(foreign)) {
-		known[name] = true
-	}
+	foreign := strings.Fields(readFile(t, "test/lint/testdata/foreign-names.txt"))
+	enforce(t, func(r *report, files []source) { checkNames(r, files, foreign) }, allSources(t),
+		violation{"storage/x.go", "// See oldName.", "oldName does not exist"},
+		violation{"storage/x.go", "// See p.Old.", "p.Old does not exist"},
+		violation{"storage/x.go", "// See old.go.", "old.go does not exist"},
+		violation{"storage/x.go", "", "foreign-names.txt: the entry"})
+}
+
+func checkNames(r *report, files []source, foreignNames []string) {
+	foreign, known := newExceptions(foreignNames...), map[string]bool{}
 	for key := range int16(kmsg.MaxKey) {
 		known[kmsg.NameForKey(key)] = true
 	}
-	for _, s := range allSources(t) {
+	for _, s := range files {
 		pkg := s.file.Name.Name + "."
 		known[path.Base(s.path)], known[pkg] = true, true
 		for n := range ast.Preorder(s.file) {
@@ -45,7 +46,10 @@ func TestCommentsReferOnlyToExistingNames(t *testing.T) {
 			}
 		}
 	}
-	for _, s := range sources(t) {
+	for _, s := range files {
+		if !s.isHandwrittenCode() {
+			continue
+		}
 		for _, comment := range s.file.Comments {
 			text := comment.Text()
 			names := append(camelCase.FindAllString(text, -1), goFile.FindAllString(text, -1)...)
@@ -55,10 +59,11 @@ func TestCommentsReferOnlyToExistingNames(t *testing.T) {
 				}
 			}
 			for _, name := range names {
-				if !known[name] {
-					t.Errorf("%s: %s does not exist", s.fset.Position(comment.Pos()), name)
+				if !foreign.match(name) && !known[name] {
+					r.addf("%s: %s does not exist", s.position(comment), name)
 				}
 			}
 		}
 	}
+	foreign.reportUnused(r, "foreign-names.txt")
 }

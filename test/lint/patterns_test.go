@@ -11,7 +11,17 @@ import (
 // A regular expression that is compiled at startup slows down every command. An invalid one that is
 // compiled on first use would crash a broker.
 func TestPackageLevelRegexpsAreLazyAndValid(t *testing.T) {
-	for _, s := range sources(t) {
+	enforce(t, checkRegexps, sources(t),
+		violation{"storage/x.go", `var re = regexp.MustCompile("a")`, "use lazyregexp"},
+		violation{"storage/x.go", `var re = ` + lazyRegexp + `("(")`, "missing closing )"})
+}
+
+// lazyRegexp is the function that compiles a regular expression on first use.
+const lazyRegexp = "lazyregexp.New"
+
+func checkRegexps(r *report, files []source) {
+	lazy := newExceptions(lazyRegexp)
+	for _, s := range files {
 		for _, d := range s.file.Decls {
 			if _, ok := d.(*ast.GenDecl); !ok || covers("test/...", s.pkg) {
 				continue
@@ -21,19 +31,21 @@ func TestPackageLevelRegexpsAreLazyAndValid(t *testing.T) {
 				if !ok {
 					continue
 				}
-				at := s.fset.Position(call.Pos())
+				at := s.position(call)
 				switch types.ExprString(call.Fun) {
 				case "regexp.MustCompile":
-					t.Errorf("%s: use pattern.Lazy", at)
-				case "pattern.Lazy":
+					r.addf("%s: use %s", at, lazyRegexp)
+				case lazyRegexp:
+					lazy.match(lazyRegexp)
 					if literal, ok := call.Args[0].(*ast.BasicLit); ok {
 						text, _ := strconv.Unquote(literal.Value) // the parser has checked it
 						if _, err := regexp.Compile(text); err != nil {
-							t.Errorf("%s: %v", at, err)
+							r.addf("%s: %v", at, err)
 						}
 					}
 				}
 			}
 		}
 	}
+	lazy.reportUnused(r, "lazyRegexp")
 }

@@ -23,7 +23,28 @@ type source struct {
 
 func (s source) isTest() bool { return strings.HasSuffix(s.path, "_test.go") }
 
-func (s source) isGenerated() bool { return ast.IsGenerated(s.file) }
+func (s source) isHandwrittenCode() bool {
+	return !s.isTest() && !ast.IsGenerated(s.file) && !covers("test/interop/...", s.pkg)
+}
+
+func parseSource(fset *token.FileSet, name, text string) (source, error) {
+	file, err := parser.ParseFile(fset, name, text, parser.ParseComments|parser.SkipObjectResolution)
+	s := source{pkg: path.Dir(name), path: name, file: file, fset: fset, text: text}
+	if s.pkg == "." {
+		s.pkg = "karst"
+	}
+	return s, err
+}
+
+// readFile returns the text of a file, whose name is relative to the repository's root.
+func readFile(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(path.Join(root, name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
 
 var parseAll = sync.OnceValues(func() (all []source, err error) {
 	fset, tree := token.NewFileSet(), os.DirFS(root)
@@ -40,11 +61,7 @@ var parseAll = sync.OnceValues(func() (all []source, err error) {
 		if err != nil {
 			return err
 		}
-		s := source{pkg: path.Dir(name), path: name, fset: fset, text: string(b)}
-		if s.pkg == "." {
-			s.pkg = "karst"
-		}
-		s.file, err = parser.ParseFile(fset, name, b, parser.ParseComments|parser.SkipObjectResolution)
+		s, err := parseSource(fset, name, string(b))
 		all = append(all, s)
 		return err
 	})
@@ -64,9 +81,7 @@ func allSources(t *testing.T) []source {
 // sources returns the handwritten files of the main module, without tests.
 func sources(t *testing.T) []source {
 	t.Helper()
-	return slices.DeleteFunc(allSources(t), func(s source) bool {
-		return s.isTest() || s.isGenerated() || covers("test/interop/...", s.pkg)
-	})
+	return slices.DeleteFunc(allSources(t), func(s source) bool { return !s.isHandwrittenCode() })
 }
 
 // covers reports whether pattern names pkg; "a/..." names a and the packages below it.

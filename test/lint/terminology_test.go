@@ -3,8 +3,7 @@ package lint
 import (
 	"go/ast"
 	"go/token"
-	"os"
-	"path"
+	"maps"
 	"regexp"
 	"strconv"
 	"strings"
@@ -28,47 +27,54 @@ var preferredTerms = map[string]string{
 // allowedPhrases are the patterns in which one of those words is allowed, grouped by reason.
 var allowedPhrases = map[string][]string{
 	"names of commands, flags, settings, files, columns and keys": {
-		`kctl store`, `--\w+`, `\w+([-._/]\w+)+`, `the column point`, `"\$point"`, `point, started, ended`,
+		`kctl store`, `--\w+`, `\w+([-._/]\w+)+`, `point, started, ended`,
 		`^missing rights$`, `point, (state|started), (time|size)`,
 	},
 	"an input of the keys that encrypt objects": {`^karst store $`},
 	"another kind of store":                     {`(object|key|trust|java) store`, `the store's password`, `convert the store`},
-	"another kind of point":                     {`recovery points?`, `of them after the point`},
-	"verbs":                                     {`(cannot|who|sqlsink:) store`, `^store it`, `still point past`},
-	"the adjective":                             {`the right (one|topic|object store|karst\.store\.key)`, `(is|was|--input) right`},
+	"another kind of point":                     {`recovery points?`},
+	"verbs":                                     {`(cannot|who|sqlsink:) store`, `still point past`},
 }
 
 // textFiles are the non-Go files that consist entirely of user-facing text.
 var textFiles = []string{"internal/config/options.tsv", "cmd/kctl/internal/metricscmd/rules.yaml"}
 
 func TestUserFacingTextUsesKafkaTerminology(t *testing.T) {
-	texts := map[string]string{} // by position
-	for _, s := range sources(t) {
-		if !covers("test/...", s.pkg) && !strings.HasSuffix(s.pkg, "test") && s.pkg != "internal/testkit" {
+	lines := map[string]string{}
+	for _, name := range textFiles {
+		for i, line := range strings.Split(readFile(t, name), "\n") {
+			lines[name+":"+strconv.Itoa(i+1)] = strings.ToLower(line)
+		}
+	}
+	enforce(t, func(r *report, files []source) { checkTerms(r, files, lines) }, sources(t),
+		violation{"internal/ops/x.go", `const s = "the user has no " + "rights"`, `write "permission"`},
+		violation{"internal/ops/x.go", "", "allowedPhrases: the entry"})
+}
+
+// checkTerms checks the strings in files, and the lines of textFiles, which are keyed by position.
+func checkTerms(r *report, files []source, lines map[string]string) {
+	texts := maps.Clone(lines)
+	for _, s := range files {
+		if !covers("test/...", s.pkg) && !covers("internal/testkit/...", s.pkg) && !strings.HasSuffix(s.pkg, "test") {
 			s.addPhrases(texts)
 		}
 	}
-	for _, name := range textFiles {
-		text, err := os.ReadFile(path.Join(root, name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		for i, line := range strings.Split(string(text), "\n") {
-			texts[name+":"+strconv.Itoa(i+1)] = strings.ToLower(line)
-		}
+	allowed := exceptions{}
+	for _, phrase := range allowedPatterns {
+		allowed[phrase.String()] = false
 	}
-
 	for word, better := range preferredTerms {
 		short := regexp.MustCompile(word + `\b`) // a leading \b would make the search slow
 		for at, text := range texts {
 			for _, found := range short.FindAllStringIndex(text, -1) {
 				startsWord := found[0] == 0 || !unicode.IsLetter(rune(text[found[0]-1]))
-				if startsWord && !isAllowed(text, found[1]) {
-					t.Errorf("%s: write %q for %q in %q", at, better, text[found[0]:found[1]], text)
+				if startsWord && !isAllowed(text, found[1], allowed) {
+					r.addf("%s: write %q for %q in %q", at, better, text[found[0]:found[1]], text)
 				}
 			}
 		}
 	}
+	allowed.reportUnused(r, "allowedPhrases")
 }
 
 var allowedPatterns = func() (all []*regexp.Regexp) {
@@ -81,15 +87,16 @@ var allowedPatterns = func() (all []*regexp.Regexp) {
 }()
 
 // isAllowed reports whether the word that ends at text[end] is part of an allowed phrase.
-func isAllowed(text string, end int) bool {
+// It records every such phrase in allowed.
+func isAllowed(text string, end int, allowed exceptions) (ok bool) {
 	for _, phrase := range allowedPatterns {
 		for _, found := range phrase.FindAllStringIndex(text, -1) {
 			if found[0] < end && end <= found[1] {
-				return true
+				ok = allowed.match(phrase.String())
 			}
 		}
 	}
-	return false
+	return ok
 }
 
 // addPhrases adds the file's strings that have several words. A single word is usually a key.
@@ -109,7 +116,7 @@ func (s source) addPhrases(texts map[string]string) {
 	for n := range ast.Preorder(s.file) {
 		if e, ok := n.(ast.Expr); ok && !joined[e] {
 			if text := join(e); strings.Contains(text, " ") {
-				texts[s.fset.Position(e.Pos()).String()] = strings.ToLower(text)
+				texts[s.position(e).String()] = strings.ToLower(text)
 			}
 		}
 	}
@@ -117,15 +124,20 @@ func (s source) addPhrases(texts map[string]string) {
 
 // Scripts wait for "ready in" in a broker's output, so "already in use" would end their wait early.
 func TestOnlyTheBannerContainsReadyIn(t *testing.T) {
+	enforce(t, checkReadinessMarker, sources(t),
+		violation{"internal/node/x.go", `const s = "already in use"`, "readiness marker"})
+}
+
+func checkReadinessMarker(r *report, files []source) {
 	texts := map[string]string{}
-	for _, s := range sources(t) {
-		if covers("node/...", s.pkg) {
+	for _, s := range files {
+		if covers("internal/node/...", s.pkg) {
 			s.addPhrases(texts)
 		}
 	}
 	for at, text := range texts {
 		if strings.Contains(text, "ready in") {
-			t.Errorf("%s: %q contains the readiness marker", at, text)
+			r.addf("%s: %q contains the readiness marker", at, text)
 		}
 	}
 }
