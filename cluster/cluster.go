@@ -14,6 +14,34 @@
 //
 // An impaired broker is not fenced, because fencing would also stop the partitions that have no
 // other replica, and would hide the cause. Work is moved away from it instead; see impairment.State.
+//
+// # Planned leader changes
+//
+// A planned change replaces a leader that is still acknowledging writes. With acks=1, that leader
+// can acknowledge a record before any follower has it. changeProposer therefore performs a handover
+// first:
+//
+//  1. The proposing broker sends one request to each affected leader. The request lists the
+//     partitions and their successors, the replicas that will become their leaders.
+//  2. The leader holds back new writes with acks=1, and waits until each successor has fetched the
+//     log up to the point at which the hold began. It responds with the partitions whose successor
+//     has not caught up in time. If it does not respond within 1 second, all its handovers fail.
+//  3. The proposing broker submits the change.
+//  4. The leader applies the change, and rejects the held writes with NOT_LEADER_OR_FOLLOWER.
+//
+// The changeKind determines what happens to a partition whose handover has failed:
+//
+//   - Preferred elections, automatic balancing and the completion of a reassignment are optional.
+//     The leader waits at most 750 ms for a successor. It then remains the leader, and appends the
+//     held writes. The controller retries its own changes with a backoff from 5 seconds to 5
+//     minutes, because each attempt delays writes.
+//   - A shutdown, a drain, and cancelling a reassignment whose new replica already leads are
+//     required. The leader changes anyway, and a warning is logged.
+//   - Failovers and other responses to failures are unplanned, and have no handover.
+//
+// A hold also ends when another change to the partition invalidates the proposal, or after 2
+// seconds, for example if the proposing broker has failed. After that, an optional change needs a
+// new handover.
 package cluster
 
 import (

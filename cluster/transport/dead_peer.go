@@ -21,6 +21,7 @@ import (
 // after the network has recovered. So the transport watches the socket of every stream, dialled or
 // accepted, regardless of who reads it. It resets the socket when the peer's process has been
 // replaced, or when the peer's kernel has stopped acknowledging data. Callers then dial again.
+// Detection takes about 4 seconds, or about 7 seconds on an idle connection.
 //
 // Call timeouts cannot serve this purpose, because they also expire for a peer that is paused or
 // waiting for its disk. Nor can TCP_USER_TIMEOUT, which fires when such a peer's receive window

@@ -9,6 +9,23 @@
 // it only notifies the Queue, so that background work can yield.
 //
 // A Queue runs no goroutine between calls.
+//
+// # Workloads
+//
+//   - The metadata log, small syncs that a client waits for, and partition creation never wait for
+//     a grant.
+//   - A sync of more than 512 KiB that a client waits for is written in large steps without pauses,
+//     which keeps the disk busy and its queue bounded.
+//   - Other syncs are written in steps of a few milliseconds, so that the final sync is short.
+//   - Reads of old records run in steps. While background syncs are behind, they get a small
+//     guaranteed share of the disk.
+//   - Compaction, the scrubber, uploads and moves between log directories run in steps too, and
+//     have one such share between them.
+//   - While background syncs are behind, a follower outside the ISR fetches only as fast as it can
+//     sync.
+//
+// Appends and reads of recent records bypass the scheduler, because they use the page cache.
+// Configured rate limits apply in addition to the scheduling.
 package iosched
 
 import (
