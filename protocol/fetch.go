@@ -140,7 +140,7 @@ type FetchPartitionResult struct {
 }
 
 // LeaderLossPoint notifies a follower that its leader may be missing committed records. The numbers
-// are those of a incomplete.LossPoint.
+// are those of an incomplete.LossPoint.
 type LeaderLossPoint struct {
 	Epoch                      int32
 	Offset, HolesFrom, HolesTo int64

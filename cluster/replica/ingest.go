@@ -97,7 +97,7 @@ func (c Ingester) appendBlockedError(r *role) error {
 // is the leader epoch that State returned.
 //
 // After a *commitlog.IngestEpochError the leader raises its epoch. After that error, a
-// *NotEnoughReplicasError or a *IngestBacklogError, call State again later. Other errors:
+// *NotEnoughReplicasError or an *IngestBacklogError, call State again later. Other errors:
 // *NotLeaderError, *NotIngestingError, and those of commitlog.Log.AppendAsFollower.
 func (c Ingester) AppendIngested(epoch metadata.LeaderEpoch, batches []byte) error {
 	p := c.p

@@ -4,8 +4,8 @@ import "github.com/karstlog/karst/storage/incomplete"
 
 // A follower never deletes committed records that its leader is missing. Its own high watermark
 // identifies most of them, but it trails the leader's, and after a crash it is seconds old. The
-// follower therefore also considers three signs from the leader: a incomplete.LossPoint that is new to the
-// follower, a metadata recovery, and an unverified log end.
+// follower therefore also considers three signs from the leader: an incomplete.LossPoint that is
+// new to the follower, a metadata recovery, and an unverified log end.
 
 // QuarantineRange is the tail of a follower's log that must be copied into a stray log before an
 // Action is executed. The zero value is empty.

@@ -46,7 +46,7 @@ func (l *Transport) connectBroker(ctx context.Context, to metadata.BrokerID, r r
 	try := func(dial dialFunc) (dialResult, error) {
 		s, err := l.connect(ctx, r.addr, kind, dial)
 		switch anonymous := s.peer.Incarnation.IsZero(); {
-		case err != nil, anonymous && kind == RaftStream: // a RaftStream stream names the server that it is for
+		case err != nil, anonymous && kind == RaftStream: // a Raft stream names the server that it is for
 		case anonymous:
 			err = errors.Join(errNoBrokerID, s.conn.Close())
 		case s.peer.Broker != to:

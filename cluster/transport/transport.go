@@ -1,5 +1,5 @@
 // Package transport implements the cluster port, the single TCP port on which brokers talk to each
-// other. It carries RaftStream, internal requests in KafkaStream's framing, join requests and requests of the
+// other. It carries Raft, internal requests in Kafka's framing, join requests and requests of the
 // web console.
 //
 // Each connection, called a stream, begins with a handshake in which the dialer sends the kind of
@@ -37,7 +37,7 @@ import (
 // Kinds of streams: the first byte that a dialer sends.
 const (
 	RaftStream  byte = 'R' // hashicorp/raft's own protocol
-	KafkaStream byte = 'K' // requests in KafkaStream's framing, between members
+	KafkaStream byte = 'K' // requests in Kafka's framing, between members
 	JoinStream  byte = 'J' // requests from a node that is not a member yet; only its cluster level is checked
 
 	ConsoleStream byte = 'C' // requests of a user of the web console, between members

@@ -14,7 +14,7 @@ type RejectedError struct{ Reason string }
 
 func (e *RejectedError) Error() string { return e.Reason }
 
-// NotFoundf returns an *NotFoundError.
+// NotFoundf returns a *NotFoundError.
 func NotFoundf(format string, args ...any) error { return &NotFoundError{fmt.Sprintf(format, args...)} }
 
 // Rejectedf returns a *RejectedError.

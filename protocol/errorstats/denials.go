@@ -18,7 +18,7 @@ const (
 type Permission struct {
 	Operation, ResourceType int8 // the values of package acl
 	Resource                string
-	DenyACL                 string // the AddDenial ACL that matched; empty if no ACL matched
+	DenyACL                 string // the Deny ACL that matched; empty if no ACL matched
 }
 
 // Denial describes the requests of one user that failed because of one missing permission. Unlike a

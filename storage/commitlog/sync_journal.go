@@ -14,7 +14,7 @@ import (
 // back from the page cache, so an append does no extra work.
 //
 // It runs concurrently with a sync of the segments and with earlier commits, and covers only the
-// bytes that follow those commits. So the JournalSyncs of one log must finish in order, and once
+// bytes that follow those commits. So the journal syncs of one log must finish in order, and once
 // one fails, all that have begun since must fail too.
 //
 // The caller calls Begin and then Finish, which may run on another goroutine. Notify comes last,

@@ -1,3 +1,3 @@
-// These tests use only what each command's package exports. They share one test binary, because
-// linking a binary for each command takes seconds, while the tests take milliseconds.
+// Package internal_test tests the commands through what their packages export. The tests share one
+// binary, because linking a binary for each command takes seconds, while they take milliseconds.
 package internal_test

@@ -15,7 +15,7 @@ import (
 )
 
 // Transactional offsets are written in batches with the producer's id, and stay pending in their
-// groups until the marker. The transaction coordinator writes the marker through WriteTxnMarker,
+// groups until the marker. The transaction coordinator writes the marker through WriteMarker,
 // because the shard must see it in log order.
 
 // txnWrite is the transactional part of a write.
@@ -100,7 +100,7 @@ func (c *Coordinator) CallInTxn(id string, r *group.TxnCommit, guard producer.Tx
 	}
 }
 
-// WriteTxnMarker writes the marker that ends a producer's transaction in a partition which this
+// WriteMarker writes the marker that ends a producer's transaction in a partition which this
 // broker leads. done is called once, with nil after the marker is committed and the pending offsets
 // are applied or discarded. Like a ReplyFunc, it must not block.
 func (c *Coordinator) WriteMarker(partition int32, b batch.Batch, o replica.MarkerOptions, done func(error)) {

@@ -40,7 +40,7 @@ func Reword(text string) string {
 	).Replace(text)
 }
 
-// IsUnsupported reports whether a broker does not support a request, because it is Apache FromCode or
+// IsUnsupported reports whether a broker does not support a request, because it is Apache Kafka or
 // too old.
 func IsUnsupported(err error) bool {
 	return err != nil && (errors.Is(err, kerr.UnsupportedVersion) ||
@@ -54,7 +54,7 @@ func IsTooLong(err error) bool {
 
 var errorCode = lazyregexp.New(`\b[A-Z][A-Z_]+( \(-?\d+\))?: `)
 
-// WithoutCodes is Reword for the console. It also removes the names of FromCode's error codes, and
+// WithoutCodes is Reword for the console. It also removes the names of Kafka's error codes, and
 // keeps the descriptions that follow them.
 func WithoutCodes(text string) string {
 	return errorCode().ReplaceAllStringFunc(Reword(text), func(match string) string {

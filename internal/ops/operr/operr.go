@@ -1,7 +1,7 @@
 // Package operr classifies and formats the errors of operations. An Error has a Kind, which kctl
 // maps to an exit status and the console to an HTTP status, so the operations need to know neither.
 //
-// FromCode converts the error code of a FromCode response, Wrap adds a subject to an error, and Join
+// FromCode converts the error code of a Kafka response, Wrap adds a subject to an error, and Join
 // and ForEach combine the errors of several items. Text formats an error for the user.
 package operr
 
@@ -68,7 +68,7 @@ func IsNoController(err error) bool {
 	return err != nil && strings.Contains(err.Error(), noControllerText)
 }
 
-// Text formats an error for the user, with the name and number of its FromCode error code:
+// Text formats an error for the user, with the name and number of its Kafka error code:
 // UNKNOWN_TOPIC_OR_PARTITION (3).
 func Text(err error) string {
 	text := Reword(err.Error())
@@ -101,7 +101,7 @@ func FromCode(code int16, message *string) error {
 	return WithMessage(kerr.ErrorForCode(code), *message)
 }
 
-// WithMessage adds the broker's message to an error that has a FromCode code.
+// WithMessage adds the broker's message to an error that has a Kafka code.
 func WithMessage(err error, message string) error {
 	if k, ok := errors.AsType[*kerr.Error](err); ok && message != "" {
 		return &BrokerError{k, message}
@@ -192,7 +192,7 @@ func ForEach[T any](things []T, do func(T) error) error {
 	return &errs
 }
 
-// ErrDenied matches an authentication or authorization failure that has no FromCode error code, such
+// ErrDenied matches an authentication or authorization failure that has no Kafka error code, such
 // as one from an OAuth issuer.
 var ErrDenied = errors.New("denied")
 

@@ -30,7 +30,7 @@ var (
 )
 
 // ConfigureHTTP sets the limits and hooks of an HTTP server, whose Handler must already be set. It
-// returns the listener to serve. If secure is set, the caller must wrap that listener in TLSCost.
+// returns the listener to serve. If secure is set, the caller must wrap that listener in TLS.
 func (l *Limiter) ConfigureHTTP(server *http.Server, tcp net.Listener, secure bool) net.Listener {
 	server.MaxHeaderBytes = maxHeaderBytes
 	server.ReadHeaderTimeout, server.ReadTimeout, server.IdleTimeout = headerTimeout, requestTimeout, idleTimeout
@@ -164,7 +164,7 @@ func (f trackedBody) Read(b []byte) (int, error) {
 
 type connKey struct{}
 
-// unwrap returns the Conn that the listener created, which may be wrapped in TLSCost.
+// unwrap returns the Conn that the listener created, which may be wrapped in TLS.
 func unwrap(nc net.Conn) *Conn {
 	for {
 		if c, ok := nc.(*Conn); ok {
