@@ -43,7 +43,7 @@ func (n *Node) formCluster(ctx context.Context) error {
 			return &cluster.ForeignClusterError{Directories: n.clusterID, Log: id}
 		}
 		n.clusterID = id
-		return cmp.Or(n.importOptions().CheckNotOutdated(), n.checkMetadataRollback())
+		return cmp.Or(n.importOptions().CheckNotOutdated(), n.rollback.CheckMetadata(n.quorum))
 	}
 	found, err := inspect.ScanForImport(n.o.FS, n.o.Config.LogDirs)
 	if err != nil {
@@ -63,7 +63,7 @@ func (n *Node) formCluster(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := n.removeAppliedCheckpoints(); err != nil {
+	if err := n.rollback.RemoveCheckpoints(); err != nil {
 		return err
 	}
 	// The id is written last, so an interrupted startup repeats the import and skips what exists.

@@ -19,7 +19,7 @@ import (
 // startFindings lets this broker run the health checks of `kctl doctor`. The timer runs on the
 // controller, and on each broker that knows of no controller, because some broker must report a
 // lost quorum. The Prometheus registry gets the findings that are visible without authentication;
-// httpAuthenticator.authorize adds the others. Call it after startRelay.
+// authorizeHTTP adds the others. Call it after startRelay.
 func (n *Node) startFindings(parts *components) {
 	o := findings.Options{
 		ExportsMetrics: func() bool { return n.phase.Load() == nil && n.quorum.IsLeader() },

@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/config"
 	"github.com/karstlog/karst/internal/console"
 	"github.com/karstlog/karst/internal/console/rest"
+	"github.com/karstlog/karst/internal/node/authn"
 	"github.com/karstlog/karst/internal/schema/registry/routes"
 	"github.com/karstlog/karst/internal/schema/registry/state"
 	"github.com/karstlog/karst/internal/util/vnet"
@@ -41,7 +42,7 @@ func (n *Node) openAPIPorts(parts *components) error {
 		return nil
 	}
 	n.api.addrs = map[string]net.Addr{}
-	auth := &httpAuthenticator{n: n, ownPort: true}
+	auth := n.httpAuthenticator(true)
 	for _, p := range apiPorts(n.o.Config) {
 		l, err := vnet.ListenAll(n.o.Net, p.Addr, n.o.Config.ExtraHosts[p.Addr])
 		if err != nil {
@@ -57,7 +58,7 @@ func (n *Node) openAPIPorts(parts *components) error {
 			n.log.Warn("passwords are sent unencrypted; set "+p.option+"=https://"+p.Addr,
 				"addr", l.Addr().String())
 		}
-		server := n.newHTTPServer(p.handler(n, newAPIGate(auth, p.Addr, "")))
+		server := n.newHTTPServer(p.handler(n, n.newAPIGate(auth, p.Addr, "")))
 		l = n.limitUnauthenticated(server, l, p.TLS)
 		if p.TLS {
 			l = n.https.Listen(l)
@@ -84,10 +85,10 @@ func apiPorts(c *config.Broker) []apiPort {
 
 // withAPIs adds /v1 and /registry to the HTTP port. These paths are matched before the port's
 // ServeMux, which would redirect a path that contains a name such as "..".
-func (n *Node) withAPIs(auth *httpAuthenticator, next http.Handler) http.Handler {
+func (n *Node) withAPIs(auth *authn.HTTPAuthenticator, next http.Handler) http.Handler {
 	c := n.o.Config
-	records := n.recordsHandler(newAPIGate(auth, c.HTTPAddr, restOption))
-	gate := newAPIGate(auth, c.HTTPAddr, registryOption)
+	records := n.recordsHandler(n.newAPIGate(auth, c.HTTPAddr, restOption))
+	gate := n.newAPIGate(auth, c.HTTPAddr, registryOption)
 	gate.Forwarded = !c.Console // the manual has users who forward an unsecured port disable the console
 	registry := http.StripPrefix("/registry", n.registryHandler(gate))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -102,8 +103,8 @@ func (n *Node) withAPIs(auth *httpAuthenticator, next http.Handler) http.Handler
 	})
 }
 
-func newAPIGate(auth *httpAuthenticator, addr, ownPort string) console.Gate {
-	n, c := auth.n, auth.n.o.Config
+func (n *Node) newAPIGate(auth *authn.HTTPAuthenticator, addr, ownPort string) console.Gate {
+	c := n.o.Config
 	g := console.Gate{Loopback: !exposed(addr), PortSetting: ownPort, Origins: c.HTTPOrigins, OnReject: n.countGateRejection}
 	g.Ready = func() bool {
 		select {
@@ -143,7 +144,7 @@ func (n *Node) recordsHandler(gate console.Gate) http.Handler {
 	gate.WriteError, gate.EndStream = rest.WriteError, rest.EndStream
 	return gate.Handler(func(w http.ResponseWriter, r *http.Request, caller console.AuthInfo) {
 		n.api.records.Serve(w, r, rest.User{
-			Principal: caller.Principal, Groups: caller.Groups, Host: remoteHost(r), Revoked: caller.Revoked,
+			Principal: caller.Principal, Groups: caller.Groups, Host: authn.RemoteHost(r), Revoked: caller.Revoked,
 		})
 	})
 }
@@ -157,7 +158,7 @@ func (n *Node) registryHandler(gate console.Gate) http.Handler {
 		routes.ErrorResponse(state.Errorf(code, "%s", message)).Send(w, r)
 	}
 	return gate.Handler(func(w http.ResponseWriter, r *http.Request, caller console.AuthInfo) {
-		n.schemas.ServeHTTP(w, r, httpIdentity(caller.Principal, caller.Groups, remoteHost(r)))
+		n.schemas.ServeHTTP(w, r, httpIdentity(caller.Principal, caller.Groups, authn.RemoteHost(r)))
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/netip"
 
+	"github.com/karstlog/karst/internal/node/authn"
 	"github.com/karstlog/karst/internal/util/preauth"
 	"github.com/karstlog/karst/protocol/errorstats"
 )
@@ -26,9 +27,9 @@ func (n *Node) countGateRejection(r *http.Request, status int, reason string) {
 	switch {
 	case r.URL.Path == "/" || r.URL.Path == "": // a port probe
 	case status == http.StatusServiceUnavailable: // the broker is starting, which it reports elsewhere
-	case status == http.StatusUnauthorized && r.Header.Get("Authorization") != "": // finishAuth counts it, with the cause
+	case status == http.StatusUnauthorized && r.Header.Get("Authorization") != "": // the authenticator counts it, with the cause
 	default:
-		n.errorStats.AddRejectedConn(errorstats.Caller{Host: remoteHost(r)}, errorstats.HTTPError(status), reason)
+		n.errorStats.AddRejectedConn(errorstats.Caller{Host: authn.RemoteHost(r)}, errorstats.HTTPError(status), reason)
 	}
 }
 

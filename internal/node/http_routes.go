@@ -9,9 +9,11 @@ import (
 	"github.com/karstlog/karst/internal/config"
 	"github.com/karstlog/karst/internal/console"
 	"github.com/karstlog/karst/internal/console/userconn"
+	"github.com/karstlog/karst/internal/node/authn"
 	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/internal/security/acl"
 	"github.com/karstlog/karst/internal/security/audit"
+	"github.com/karstlog/karst/protocol"
 )
 
 // startRelay starts the relay for the console's Kafka requests. It runs even without a console,
@@ -32,10 +34,22 @@ func (n *Node) revokedAt(principal string) int64 {
 	return metadata.AuthStateOf(n.quorum.Image()).RevokedAt(principal)
 }
 
+// httpAuthenticator returns the authenticator of an HTTP handler. ownPort is false if another
+// program's server mounts the handler.
+func (n *Node) httpAuthenticator(ownPort bool) *authn.HTTPAuthenticator {
+	return &authn.HTTPAuthenticator{
+		Listeners: func() *authn.Listeners { return n.authn },
+		WatchSession: func(check protocol.RevocationCheck, end func(error)) func() {
+			return n.server.WatchSession(check, end)
+		},
+		ErrorStats: n.errorStats, NoPasswords: n.o.Config.NoHTTPPasswords, OwnPort: ownPort,
+	}
+}
+
 // portHandler serves the HTTP port: the routes of Handler, the REST APIs, and the web console if it
 // is enabled.
 func (n *Node) portHandler() http.Handler {
-	c, auth := n.o.Config, &httpAuthenticator{n: n, ownPort: true}
+	c, auth := n.o.Config, n.httpAuthenticator(true)
 	next := n.monitoringHandler(auth)
 	if !c.Console {
 		return n.withAPIs(auth, next)
@@ -65,7 +79,7 @@ func (n *Node) portHandler() http.Handler {
 }
 
 // monitoringHandler serves the health checks, the metrics and the profiles.
-func (n *Node) monitoringHandler(auth *httpAuthenticator) http.Handler {
+func (n *Node) monitoringHandler(auth *authn.HTTPAuthenticator) http.Handler {
 	c := n.o.Config
 	o := console.Options{
 		Metrics: n.metricsHandler(), NotReady: n.notReadyReasons, Loopback: n.loopbackHTTP(), PublicMetrics: c.PublicMetrics,
@@ -73,35 +87,37 @@ func (n *Node) monitoringHandler(auth *httpAuthenticator) http.Handler {
 	}
 	o.BrokerHosts = func() []string { return n.httpHosts(c.HTTPAddr) }
 	if n.httpRequiresAuth() {
-		o.Authorize = auth.authorize
+		o.Authorize = func(r *http.Request, op acl.Operation) (*http.Request, console.AuthInfo, int) {
+			return n.authorizeHTTP(auth, r, op)
+		}
 	}
 	return console.Handler(o)
 }
 
-// authorize accepts a request that is authenticated and has the given permission on the cluster.
+// authorizeHTTP accepts a request that is authenticated and has the given permission on the cluster.
 //
 // The metrics then omit the topics and groups that a Deny ACL hides from the user. Names that
 // merely have no Allow ACL stay, as in Kafka's ListGroups and DescribeLogDirs, because scrapers
 // have only this one permission.
-func (h *httpAuthenticator) authorize(r *http.Request, op acl.Operation) (*http.Request, console.AuthInfo, int) {
-	n := h.n
+func (n *Node) authorizeHTTP(auth *authn.HTTPAuthenticator, r *http.Request, op acl.Operation,
+) (*http.Request, console.AuthInfo, int) {
 	select {
 	case <-n.Ready():
 	default:
 		return r, console.AuthInfo{}, http.StatusServiceUnavailable
 	}
-	caller, err := h.AuthenticateRequest(r)
+	caller, err := auth.AuthenticateRequest(r)
 	if err != nil {
 		return r, caller, http.StatusUnauthorized
 	}
 	decide := func(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
 		return n.authorizer.Decide(acl.Request{
-			Principal: caller.Principal, Groups: caller.Groups, Host: remoteHost(r), Operation: op, Type: t, Name: name,
+			Principal: caller.Principal, Groups: caller.Groups, Host: authn.RemoteHost(r), Operation: op, Type: t, Name: name,
 		})
 	}
 	if d := decide(op, acl.Cluster, acl.ClusterName); !d.Allowed {
 		n.audit.Log(audit.Event{
-			Kind: audit.Access, Principal: caller.Principal, Host: remoteHost(r).String(), Listener: config.HTTPListener,
+			Kind: audit.Access, Principal: caller.Principal, Host: authn.RemoteHost(r).String(), Listener: config.HTTPListener,
 			Request: r.URL.Path, Operation: op.String(), ResourceType: acl.Cluster.String(), Resource: acl.ClusterName,
 			Rule: d.Rule(),
 		})

@@ -17,7 +17,7 @@ import (
 
 // Handler serves health, readiness and metrics. It omits the web console, because the node cannot
 // know who can reach the server that mounts the handler.
-func (n *Node) Handler() http.Handler { return n.monitoringHandler(&httpAuthenticator{n: n}) }
+func (n *Node) Handler() http.Handler { return n.monitoringHandler(n.httpAuthenticator(false)) }
 
 func (n *Node) openConsole(_ context.Context, parts *components) error {
 	if err := n.openAPIPorts(parts); err != nil || n.o.Config.HTTPAddr == "" || n.http != nil {

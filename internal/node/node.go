@@ -45,6 +45,7 @@ import (
 	"github.com/karstlog/karst/internal/node/kctlapi"
 	"github.com/karstlog/karst/internal/node/notify"
 	"github.com/karstlog/karst/internal/node/peerapi"
+	"github.com/karstlog/karst/internal/node/rollbackcheck"
 	"github.com/karstlog/karst/internal/schema/registry"
 	"github.com/karstlog/karst/internal/security/audit"
 	"github.com/karstlog/karst/internal/security/certs"
@@ -105,7 +106,7 @@ type Node struct {
 	incarnation     uuid.UUID
 	member          *clusterjoin.Member // nil for a standalone broker
 	peers           peerapi.Client
-	rollback        rollbackState
+	rollback        *rollbackcheck.Detector
 	quorum          *quorum.Quorum
 	expiry          *expiryservice.Service
 	dirs            *storage.Dirs
@@ -310,7 +311,7 @@ func (n *Node) openQuorum() error {
 		o.Writing = func() func() { return queue().BeginClientIO() }
 	}
 	n.watchDeletedTopics(&o)
-	n.watchApplied(&o)
+	n.beginRollbackCheck(&o)
 	if n.member != nil {
 		n.member.ConfigureQuorum(&o)
 	}
@@ -390,7 +391,7 @@ func (n *Node) listen(_ context.Context, parts *components) error {
 	if n.server, err = protocol.NewServer(o); err != nil {
 		return err
 	}
-	if !n.httpRequiresAuth() { // otherwise httpAuthenticator.authorize adds them
+	if !n.httpRequiresAuth() { // otherwise authorizeHTTP adds them
 		n.registry.MustRegister(n.server.UserMetrics())
 	}
 	n.server.SetConnectionLimits(connectionLimits(c.Network))

@@ -8,7 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/bootstrap"
 	"github.com/karstlog/karst/cluster/quorum"
-	"github.com/karstlog/karst/internal/node/appliedindex"
+	"github.com/karstlog/karst/internal/node/rollbackcheck"
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
@@ -20,7 +20,7 @@ func RecoverQuorum(data string, dry bool) (quorum.Recovery, error) {
 		return quorum.Recovery{}, err
 	}
 	defer lock()
-	known := appliedindex.Read(vfs.OS(), data)
+	known := rollbackcheck.ReadCheckpoint(vfs.OS(), data)
 	dir, o := filepath.Join(data, "raft"), quorum.RecoverOptions{
 		DryRun: true, Now: time.Now(), Random: rand.Float64(), Generation: known.Generation, EpochLead: known.Ahead,
 	}
@@ -33,7 +33,7 @@ func RecoverQuorum(data string, dry bool) (quorum.Recovery, error) {
 		return plan, err
 	}
 	// The report is written first, so that no recovery goes unreported after a crash.
-	if err := vfs.WriteAtomic(vfs.OS(), filepath.Join(dir, recoveredFile), recoveryReport(plan)); err != nil {
+	if err := rollbackcheck.StoreRecoveryReport(vfs.OS(), dir, plan); err != nil {
 		return plan, err
 	}
 	o.DryRun = false

@@ -2,8 +2,8 @@
 // configuration and the SASL mechanisms of each listener, and applies dynamic changes of those
 // settings.
 //
-// Listeners holds that state. It also verifies passwords, bearer tokens, client certificates and
-// single sign-on for the HTTP ports, and ends the sessions of revoked principals.
+// Listeners holds that state, and ends the sessions of revoked principals. HTTPAuthenticator uses it
+// to authenticate HTTP requests by password, bearer token, client certificate or single sign-on.
 package authn
 
 import (

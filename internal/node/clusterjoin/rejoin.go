@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/transport"
-	"github.com/karstlog/karst/internal/node/appliedindex"
+	"github.com/karstlog/karst/internal/node/rollbackcheck"
 	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/internal/util/uuid"
 )
@@ -60,7 +60,7 @@ func (m *Member) hadOutdatedLog(ctx context.Context, q *quorum.Quorum) bool {
 	// The other voters may commit a registration just as its broker is killed. But the log
 	// directories record each run before it registers.
 	if !slices.Contains(q.StateAtOpen().Incarnations, me.Incarnation) &&
-		!appliedindex.IsLastRun(m.o.FS, m.o.Config.LogDirs, me.Incarnation) {
+		!rollbackcheck.IsLastRun(m.o.FS, m.o.Config.LogDirs, me.Incarnation) {
 		return true
 	}
 	// Only a leader to which the last run reported its progress can detect a copy that was taken

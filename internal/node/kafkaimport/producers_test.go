@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
-	"github.com/karstlog/karst/internal/node/appliedindex"
+	"github.com/karstlog/karst/internal/node/rollbackcheck"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/protocol/batch"
@@ -68,7 +68,7 @@ func TestStartupSkipsProducerIDsFoundInLogs(t *testing.T) {
 	if _, err := k.tryStart(vfs.OS(), backup, "karst.import=false"); !errors.As(err, new(*quorum.RollbackError)) {
 		t.Fatalf("a broker that has noted the later metadata starts with %v", err)
 	}
-	k.must(appliedindex.Remove(vfs.OS(), k.dir)) // as an earlier release leaves it
+	k.must(rollbackcheck.RemoveCheckpoint(vfs.OS(), k.dir)) // as an earlier release leaves it
 	b = k.start(backup, "karst.import=false")
 	if id := b.newProducerID(); id < cluster.ProducerIDGap {
 		t.Errorf("producer id %d", id)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/internal/node/appliedindex"
+	"github.com/karstlog/karst/internal/node/rollbackcheck"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/test/internal/proc"
@@ -23,7 +23,7 @@ func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 			s.createOnBrokers("t", "1")
 			b := s.Broker(1)
 			b.Stop()
-			restore, older := copyDisk(t, filepath.Join(b.Data, "raft")), appliedindex.Read(vfs.OS(), b.Data)
+			restore, older := copyDisk(t, filepath.Join(b.Data, "raft")), rollbackcheck.ReadCheckpoint(vfs.OS(), b.Data)
 			// The recoveries that were lost in the rollback have raised the epoch by more than the
 			// next one would.
 			for range 2 {
@@ -35,7 +35,7 @@ func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 			b.Stop()
 			restore()
 			if noted {
-				older.Run = appliedindex.Read(vfs.OS(), b.Data).Run
+				older.Run = rollbackcheck.ReadCheckpoint(vfs.OS(), b.Data).Run
 			}
 			noErrors(t, older.Store(vfs.OS(), b.Data), older.Store(vfs.OS(), filepath.Join(b.Data, "log")))
 			for range 2 {

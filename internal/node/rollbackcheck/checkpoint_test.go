@@ -1,4 +1,4 @@
-package appliedindex
+package rollbackcheck
 
 import (
 	"context"
@@ -29,7 +29,7 @@ func TestCorruptCheckpointIsIgnored(t *testing.T) {
 		flipped[i] ^= 2
 		for _, corrupt := range [][]byte{flipped, whole[:i]} {
 			err := os.WriteFile(filepath.Join(dir, fileName), corrupt, 0o600)
-			if n := Read(vfs.OS(), dir); err != nil || n != (Checkpoint{}) {
+			if n := ReadCheckpoint(vfs.OS(), dir); err != nil || n != (Checkpoint{}) {
 				t.Fatalf("byte %d: got %+v, %v", i, n, err)
 			}
 		}
@@ -49,7 +49,7 @@ func TestReadNewestUsesOnlyCheckpointsOfLastRun(t *testing.T) {
 		c.start.Meta = files.MetaProperties{ClusterID: uuid.UUID{8}.String(), NodeID: 1, DirectoryID: uuid.UUID{9}}
 		err := errors.Join(c.start.Write(disk, logs[0]), checkpointAt(1, 90).Store(disk, data),
 			checkpointAt(2, 5).Store(disk, logs[0]), checkpointAt(2, 4).Store(disk, logs[1]))
-		if got := ReadNewest(disk, data, logs); err != nil || got != c.want {
+		if got := readNewest(disk, data, logs); err != nil || got != c.want {
 			t.Errorf("after %+v: got %+v, %v", c.start, got, err)
 		}
 	}
@@ -59,7 +59,7 @@ func TestWriterTracksChangesAndWritesAtShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var index atomic.Uint64
 		changed := make(chan struct{}, 1)
-		k := Writer{
+		k := checkpointWriter{
 			FS: vfs.OS(), Dir: t.TempDir(), Changed: changed, Logger: slog.New(slog.DiscardHandler),
 			Current: func() Checkpoint { return checkpointAt(1, index.Load()) },
 		}
@@ -69,7 +69,7 @@ func TestWriterTracksChangesAndWritesAtShutdown(t *testing.T) {
 		for _, event := range []func(){func() {}, func() { changed <- struct{}{} }, stop} {
 			event()
 			time.Sleep(2 * writeInterval)
-			if got := Read(k.FS, k.Dir); got != k.Current() {
+			if got := ReadCheckpoint(k.FS, k.Dir); got != k.Current() {
 				t.Errorf("got %+v, want %+v", got, k.Current())
 			}
 			index.Add(1)

@@ -1,11 +1,4 @@
-// Package appliedindex checkpoints the position of the last metadata log entry that a broker has
-// applied, in its data directory and in each log directory. Raft does not store that position, and
-// without it a broker could not detect later that the metadata was rolled back. Each directory has
-// its own checkpoint, because each may be a volume that is restored to a different point in time.
-//
-// A checkpoint may lag behind or be lost, because it is only a lower bound. So nothing waits for
-// its writes.
-package appliedindex
+package rollbackcheck
 
 import (
 	"context"
@@ -49,8 +42,9 @@ type Checkpoint struct {
 	RollbackDetected bool
 }
 
-// Read returns the checkpoint in a directory, or the zero Checkpoint if there is no readable one.
-func Read(fsys vfs.FS, dir string) (n Checkpoint) {
+// ReadCheckpoint returns the checkpoint in a directory, or the zero Checkpoint if there is no
+// readable one.
+func ReadCheckpoint(fsys vfs.FS, dir string) (n Checkpoint) {
 	b, _, _ := vfs.ReadFile(fsys, filepath.Join(dir, fileName))
 	if _, err := binary.Decode(b, binary.BigEndian, &n); err != nil || string(n.encode()) != string(b) {
 		return Checkpoint{}
@@ -63,12 +57,12 @@ func (n Checkpoint) encode() []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b))
 }
 
-// ReadNewest returns the newest checkpoint of the broker's last run, or the zero Checkpoint. If a
+// readNewest returns the newest checkpoint of the broker's last run, or the zero Checkpoint. If a
 // release without these checkpoints has run since, an earlier checkpoint no longer describes the
 // logs.
-func ReadNewest(fsys vfs.FS, data string, logDirs []string) (newest Checkpoint) {
+func readNewest(fsys vfs.FS, data string, logDirs []string) (newest Checkpoint) {
 	for _, dir := range append([]string{data}, logDirs...) {
-		if n := Read(fsys, dir); n.Compare(newest.Position) > 0 && IsLastRun(fsys, logDirs, n.Run) {
+		if n := ReadCheckpoint(fsys, dir); n.Compare(newest.Position) > 0 && IsLastRun(fsys, logDirs, n.Run) {
 			newest = n
 		}
 	}
@@ -84,8 +78,8 @@ func IsLastRun(fsys vfs.FS, logDirs []string, run uuid.UUID) bool {
 	})
 }
 
-// Remove durably deletes the checkpoint in a directory.
-func Remove(fsys vfs.FS, dir string) error {
+// RemoveCheckpoint durably deletes the checkpoint in a directory.
+func RemoveCheckpoint(fsys vfs.FS, dir string) error {
 	err := fsys.Remove(filepath.Join(dir, fileName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -112,8 +106,8 @@ func (n Checkpoint) write(fsys vfs.FS, dir string, flag int, sync bool) error {
 	return errors.Join(err, f.Close())
 }
 
-// Writer keeps the checkpoint in one directory up to date.
-type Writer struct {
+// checkpointWriter keeps the checkpoint in one directory up to date.
+type checkpointWriter struct {
 	FS      vfs.FS
 	Dir     string
 	Current func() Checkpoint
@@ -122,7 +116,7 @@ type Writer struct {
 }
 
 // Run writes the checkpoint after each change, until ctx ends.
-func (k Writer) Run(ctx context.Context) error {
+func (k checkpointWriter) Run(ctx context.Context) error {
 	done := make(chan struct{})
 	go func() { // it ends with ctx, unless the disk hangs
 		defer close(done)
@@ -133,7 +127,7 @@ func (k Writer) Run(ctx context.Context) error {
 	return nil
 }
 
-func (k Writer) writeLoop(ctx context.Context) {
+func (k checkpointWriter) writeLoop(ctx context.Context) {
 	var stored, failing bool
 	write := func(sync bool) {
 		var err error
