@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"sync"
@@ -168,11 +169,19 @@ func hasCurrentEpoch(im *metadata.Image, op *share.Op) bool {
 	return ok && i >= 0 && i < len(t.Partitions) && int32(t.Partitions[i].LeaderEpoch) <= op.LeaderEpoch
 }
 
-// recordSize is an upper bound of the bytes of a snapshot record.
+// recordSize is an upper bound of the bytes that a snapshot record adds to an uncompressed batch.
 func recordSize(k share.Key, s *share.State) int {
-	size := 192 + len(k.Group)
+	const (
+		fixedBytes = 192 // the record's framing, and all fields and tags of a fixed size
+		batchBytes = 20
+		lockBytes  = 18 + binary.MaxVarintLen32 // with the length prefix of the member id
+	)
+	size := fixedBytes + len(k.Group)
 	if s != nil {
-		size += 20 * len(s.Batches)
+		size += batchBytes * len(s.Batches)
+		for _, l := range s.Locks {
+			size += lockBytes + len(l.Member)
+		}
 	}
 	return size
 }
