@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/karstlog/karst/internal/util/running"
 	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/internal/util/uuid"
 	"github.com/karstlog/karst/internal/util/vfs"
@@ -161,7 +160,7 @@ func (r *RetainedLog) ExpiresIn(grace time.Duration) time.Duration {
 	if r.deletedMillis.Load() == 0 || grace == 0 {
 		return grace
 	}
-	return min(grace, running.TimeUntilExpiry(r.DeletedAt(), grace, r.dir.o.Cutoff))
+	return min(grace, timeutil.TimeUntilExpiry(r.DeletedAt(), grace, r.dir.o.Cutoff))
 }
 
 // ReadFile returns a file in the log's directory, or nil if it does not exist.

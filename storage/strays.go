@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/karstlog/karst/internal/util/running"
 	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/internal/util/uuid"
 	"github.com/karstlog/karst/internal/util/vfs"
@@ -166,7 +165,7 @@ func (dir *directory) timeLeft(s StrayLog) time.Duration {
 	if s.quarantinedAt.IsZero() {
 		return dir.o.StrayTTL
 	}
-	return running.TimeUntilExpiry(s.quarantinedAt.Round(0), dir.o.StrayTTL, dir.o.Cutoff)
+	return timeutil.TimeUntilExpiry(s.quarantinedAt.Round(0), dir.o.StrayTTL, dir.o.Cutoff)
 }
 
 // hasKeepFile reports whether the stray at path holds dirstate.KeepFile. It checks the disk each time,

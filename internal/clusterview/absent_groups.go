@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/group"
 	"github.com/karstlog/karst/internal/util/lazyregexp"
-	"github.com/karstlog/karst/internal/util/running"
+	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
 // This file has the measurements that apply only to absent groups: groups that have had consumers,
@@ -86,7 +86,7 @@ func expiringOffsets(g *group.Group, term group.RetentionPolicy, retention time.
 			if expiring == nil {
 				expiring = map[group.TopicPartition]int64{}
 			}
-			left := running.TimeUntilExpiry(time.UnixMilli(term.CutoffMs+margin), retention, term.CutoffFor)
+			left := timeutil.TimeUntilExpiry(time.UnixMilli(term.CutoffMs+margin), retention, term.CutoffFor)
 			expiring[o.TopicPartition] = left.Milliseconds()
 		}
 	})

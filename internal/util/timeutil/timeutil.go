@@ -1,7 +1,7 @@
 // Package timeutil provides aligned timers for periodic work, exponential backoff, an interruptible
-// sleep, and a non-blocking way to wake a goroutine. Periodic work runs at ticks, which are the
-// multiples of its interval on the wall clock, so that an idle process wakes only once for all of
-// it.
+// sleep, a non-blocking way to wake a goroutine, and the prediction of expiry times that exclude
+// the cluster's downtime. Periodic work runs at ticks, which are the multiples of its interval on
+// the wall clock, so that an idle process wakes only once for all of it.
 package timeutil
 
 import "time"

@@ -1,13 +1,13 @@
-// Package running predicts expiry times that count only the time in which the cluster is running,
-// and exclude its downtime.
-package running
+package timeutil
 
 import (
 	"sort"
 	"time"
 )
 
-// TimeUntilExpiry returns how much longer the cluster must run until stamp is older than term.
+// TimeUntilExpiry returns how much longer the cluster must run until stamp is older than term,
+// where an age counts only the time in which the cluster was running.
+//
 // cutoff(d) returns the time since which the cluster has been running for a total of d. The plain
 // distance from cutoff(term) to stamp would be too long, because it includes any downtime between
 // the two.
