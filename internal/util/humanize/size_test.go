@@ -2,6 +2,7 @@ package humanize
 
 import (
 	"fmt"
+	"math"
 	"testing"
 )
 
@@ -19,7 +20,10 @@ func TestParseSize(t *testing.T) {
 }
 
 func TestFormatSize(t *testing.T) {
-	for n, want := range map[int64]string{1023: "1023 B", 1536: "1.5 KiB", 512 << 20: "512 MiB", 1 << 50: "1.0 PiB"} {
+	for n, want := range map[int64]string{
+		0: "0 B", 1023: "1023 B", 1024: "1.0 KiB", 1536: "1.5 KiB", 1 << 20: "1.0 MiB", 110 << 20: "110 MiB",
+		512 << 20: "512 MiB", 1 << 50: "1.0 PiB", math.MaxInt64: "8.0 EiB",
+	} {
 		if got := Size(n); got != want {
 			t.Errorf("%d: %s, want %s", n, got, want)
 		}

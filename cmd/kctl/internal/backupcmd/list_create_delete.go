@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
@@ -24,7 +25,7 @@ func timeOrNull(ms int64) *string {
 	if ms <= 0 {
 		return nil
 	}
-	return new(units.FormatTimestamp(ms))
+	return new(humanize.Timestamp(ms))
 }
 
 func backupColumns(s *ui.Session) []output.Column[kctlmsg.Backup] {
@@ -42,7 +43,7 @@ func backupColumns(s *ui.Session) []output.Column[kctlmsg.Backup] {
 		if p.Error != "" {
 			return ""
 		}
-		return units.FormatSize(p.Bytes)
+		return humanize.Size(p.Bytes)
 	}
 	return []output.Column[backup]{
 		{Key: "name", Doc: "backup name", Value: func(p backup) any { return p.Name }},
@@ -92,7 +93,7 @@ func expiryText(p kctlmsg.Backup, now time.Time) string {
 	case p.ExpiresMs == p.TimeMs:
 		return "when replaced"
 	case left > 0:
-		return "in " + units.ShortDuration(left.Round(time.Second))
+		return "in " + humanize.Duration(left.Round(time.Second))
 	}
 	return "expired"
 }
@@ -120,7 +121,7 @@ func listBackups(s *ui.Session, c *cli.Context, from archiveops.BackupReader) ([
 	unreadable := slices.DeleteFunc(slices.Clone(backups), func(p kctlmsg.Backup) bool { return p.Error == "" })
 	if len(unreadable) > 0 {
 		return backups, &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("%d of %s cannot be read: %s",
-			len(unreadable), units.Count(len(backups), "backup"), unreadable[0].Error)}
+			len(unreadable), humanize.Count(len(backups), "backup"), unreadable[0].Error)}
 	}
 	return backups, nil
 }
@@ -155,7 +156,7 @@ func previewBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) er
 		return err
 	}
 	topics := slices.DeleteFunc(status.Topics(), func(t kctlmsg.ArchivedTopic) bool { return !t.Backup })
-	s.Info("a backup would cover %s; %s", units.Count(len(topics), "topic"), status.Summary(s.Now()))
+	s.Info("a backup would cover %s; %s", humanize.Count(len(topics), "topic"), status.Summary(s.Now()))
 	return nil
 }
 
@@ -202,5 +203,5 @@ func describeBackup(p kctlmsg.Backup, now time.Time) string {
 		return "backup " + p.Name
 	}
 	return fmt.Sprintf("backup %s taken at %s (%s)",
-		p.Name, units.FormatTimestamp(p.TimeMs), units.FormatAgo(time.UnixMilli(p.TimeMs), now))
+		p.Name, humanize.Timestamp(p.TimeMs), units.FormatAgo(time.UnixMilli(p.TimeMs), now))
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/config"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
@@ -211,10 +211,10 @@ func printPlan(s *ui.Session, p kctlmsg.RestorePlan) {
 		s.Info("this restore was already started; kctl will show its progress, and will resume the restore if it has " +
 			"failed")
 	}
-	what := units.Count(len(p.Topics), "topic")
+	what := humanize.Count(len(p.Topics), "topic")
 	if p.Users+p.ACLs+p.Quotas+p.Tokens > 0 {
-		what += fmt.Sprintf(", %s, %s, %s and %s", units.Count(p.Users, "user"), units.Count(p.ACLs, "ACL"),
-			units.Count(p.Quotas, "quota"), units.Count(p.Tokens, "token"))
+		what += fmt.Sprintf(", %s, %s, %s and %s", humanize.Count(p.Users, "user"), humanize.Count(p.ACLs, "ACL"),
+			humanize.Count(p.Quotas, "quota"), humanize.Count(p.Tokens, "token"))
 	}
 	s.Info("%s in %s: %s", describeBackup(p.Backup, s.Now()), cmp.Or(p.Store, "the object store"), what)
 	printNotes(s, p.Notes)
@@ -263,7 +263,7 @@ func cancelRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (r
 		return nil, err
 	}
 	status, err := cmdline.RunChange(s, c, cluster.Client, ops.Change{
-		Losses: ops.KnownLosses("the restore will be cancelled, and the " + units.Count(len(topics), "topic") + " that it " +
+		Losses: ops.KnownLosses("the restore will be cancelled, and the " + humanize.Count(len(topics), "topic") + " that it " +
 			"created will be deleted"),
 		ApprovalWord: "cancel",
 		Apply: func(ctx context.Context) (err error) {

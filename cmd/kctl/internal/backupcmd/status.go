@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops/archiveops"
 	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
@@ -158,7 +159,7 @@ func restoreText(r *kctlmsg.RestoreStatus, now time.Time) string {
 		text += " " + units.FormatAgo(time.UnixMilli(r.EndedMs), now)
 	}
 	if len(r.Lost) > 0 {
-		text += fmt.Sprintf(", with %s of offsets lost (use --wait for the list)", units.Count(len(r.Lost), "range"))
+		text += fmt.Sprintf(", with %s of offsets lost (use --wait for the list)", humanize.Count(len(r.Lost), "range"))
 	}
 	return text
 }

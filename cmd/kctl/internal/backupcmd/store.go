@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
@@ -183,11 +184,11 @@ func checkStore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows
 		}
 	}
 	if failed = slices.Compact(failed); len(failed) == 0 {
-		s.Info("%s can use %s", units.Count(len(checks), "broker"), checks[0].Store)
+		s.Info("%s can use %s", humanize.Count(len(checks), "broker"), checks[0].Store)
 		return rows, nil
 	}
 	failure := &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("the check failed on %d of %s (ids: %s)",
-		len(failed), units.Count(len(checks), "broker"), output.JoinInts(failed))}
+		len(failed), humanize.Count(len(checks), "broker"), output.JoinInts(failed))}
 	if len(missing) > 0 {
 		failure.Advice = adviceForAccess(checks[0].Store, missing)
 	}

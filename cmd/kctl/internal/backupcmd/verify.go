@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
@@ -86,7 +86,7 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.BackupReader) (rows [
 	}
 	if corrupt > 0 {
 		return rows, &exit.Error{
-			Status: exit.Unhealthy, Text: units.Count(corrupt, "backup") + " cannot be fully restored",
+			Status: exit.Unhealthy, Text: humanize.Count(corrupt, "backup") + " cannot be fully restored",
 			Advice: "if the cluster is running, run `kctl backup create` to re-upload missing data from the brokers' " +
 				"disks. If that command reports objects that are still missing, recover them from bucket versioning " +
 				"or a copy of the bucket. If objects cannot be decrypted, set the correct karst.store.key",

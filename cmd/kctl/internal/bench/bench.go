@@ -16,7 +16,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/histogram"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
@@ -139,9 +138,9 @@ func round(f float64) float64 {
 func (b benchResult) String() string {
 	seconds := b.elapsed.Seconds()
 	text := fmt.Sprintf("%.1f s   %.1f MB/s   %s rec/s", seconds, float64(b.bytes)/seconds/1e6,
-		units.FormatCount(int64(float64(b.records)/seconds)))
+		humanize.Number(int64(float64(b.records)/seconds)))
 	if b.transactions > 0 {
-		text += "   " + units.FormatCount(int64(float64(b.transactions)/seconds)) + " txn/s"
+		text += "   " + humanize.Number(int64(float64(b.transactions)/seconds)) + " txn/s"
 	}
 	if perGiB, ok := b.cpuPerGiB(); ok {
 		text += "   broker CPU " + threeDigits(perGiB) + " s/GiB"

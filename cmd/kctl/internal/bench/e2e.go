@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/util/humanize"
 )
 
 func benchE2ECommand(s *ui.Session) *cli.Command {
@@ -75,7 +75,7 @@ func benchE2E(s *ui.Session, c *cli.Context) (benchResult, error) {
 		err = errors.Join(err, e)
 	}
 	if lost := r.sent - r.m.records.Load(); lost > 0 && err == nil {
-		err = &exit.Error{Status: exit.Failed, Text: units.FormatCount(lost) + " records were acknowledged but not " +
+		err = &exit.Error{Status: exit.Failed, Text: humanize.Number(lost) + " records were acknowledged but not " +
 			"received by the consumer"}
 	}
 	return r.m.result("e2e", q.topic, elapsed), errors.Join(c.Context.Err(), err)

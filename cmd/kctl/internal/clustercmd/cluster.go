@@ -21,8 +21,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
@@ -58,7 +58,7 @@ func diskText(r health.Member) string {
 	if total == 0 {
 		return "-"
 	}
-	text := fmt.Sprintf("%d%% of %s", used*100/total, units.FormatSize(total))
+	text := fmt.Sprintf("%d%% of %s", used*100/total, humanize.Size(total))
 	if fullest > used*100/total {
 		text += fmt.Sprintf(" (fullest %d%%)", fullest)
 	}
@@ -121,7 +121,7 @@ func nodeColumns(keys ...string) []output.Column[health.Member] {
 				if !r.Responded {
 					return "-"
 				}
-				return units.ShortDuration(time.Duration(r.Node.UptimeMs) * time.Millisecond)
+				return humanize.Duration(time.Duration(r.Node.UptimeMs) * time.Millisecond)
 			},
 		},
 		{
@@ -154,7 +154,7 @@ func nodeColumns(keys ...string) []output.Column[health.Member] {
 				if r.Node.LogBytes == nil {
 					return "-"
 				}
-				return units.FormatSize(*r.Node.LogBytes)
+				return humanize.Size(*r.Node.LogBytes)
 			},
 		},
 		{

@@ -12,10 +12,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/brokerops"
 	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
@@ -53,7 +53,7 @@ func clusterRaftCommand(s *ui.Session) *cli.Command {
 				if r.ContactMs < 0 {
 					return "-"
 				}
-				return units.ShortDuration(time.Duration(r.ContactMs) * time.Millisecond)
+				return humanize.Duration(time.Duration(r.ContactMs) * time.Millisecond)
 			},
 		},
 	}

@@ -121,7 +121,7 @@ func rateText(p groupops.GroupPartition) string {
 	if p.Rate == nil {
 		return ""
 	}
-	return units.FormatCount(int64(math.Round(*p.Rate)))
+	return humanize.Number(int64(math.Round(*p.Rate)))
 }
 
 // eta estimates the time to reach the log end at the group's current rate, ignoring new records.
@@ -132,7 +132,7 @@ func eta(p groupops.GroupPartition) string {
 	case *p.Rate <= 0:
 		return "never"
 	}
-	return units.ShortDuration(time.Duration(float64(*p.Lag) / *p.Rate * float64(time.Second)))
+	return humanize.Duration(time.Duration(float64(*p.Lag) / *p.Rate * float64(time.Second)))
 }
 
 // summary returns the facts that describe a group in one line.
@@ -153,7 +153,7 @@ func summary(g *groupops.ConsumerGroup) []string {
 				most = max(most, *p.Lag)
 			}
 		}
-		parts = append(parts, fmt.Sprintf("total lag %s (max %s)", units.FormatCount(*lag), units.FormatCount(most)))
+		parts = append(parts, fmt.Sprintf("total lag %s (max %s)", humanize.Number(*lag), humanize.Number(most)))
 	}
 	if n := g.Unmeasured(); n > 0 {
 		parts = append(parts, "lag unknown in "+humanize.Count(n, "partition"))
@@ -162,10 +162,10 @@ func summary(g *groupops.ConsumerGroup) []string {
 		parts = append(parts, "time lag "+output.FormatSeconds(t))
 	}
 	if n := g.Waiting(); n != nil {
-		parts = append(parts, "waiting "+units.FormatCount(*n))
+		parts = append(parts, "waiting "+humanize.Number(*n))
 	}
 	if n := g.Discarded(); n != nil {
-		parts = append(parts, "given up "+units.FormatCount(*n))
+		parts = append(parts, "given up "+humanize.Number(*n))
 		if g.DiscardedIsUpperBound() {
 			parts[len(parts)-1] += " at most"
 		}
@@ -491,9 +491,9 @@ func waitCondition(c *cli.Context) (func(*groupops.ConsumerGroup) string, error)
 		case (c.IsSet("time-lag") || wantLag && *lag > c.Int64("lag")) && g.UntimedLag() > 0:
 			// The group may have started at the end of these partitions, or may not have read them yet.
 			return fmt.Sprintf("is %s records behind, including %s in partitions without a committed offset",
-				units.FormatCount(*lag), units.FormatCount(g.UntimedLag()))
+				humanize.Number(*lag), humanize.Number(g.UntimedLag()))
 		case wantLag && *lag > c.Int64("lag"):
-			return fmt.Sprintf("is %s records behind", units.FormatCount(*lag))
+			return fmt.Sprintf("is %s records behind", humanize.Number(*lag))
 		case c.IsSet("time-lag") && *behind > limit.Seconds():
 			return fmt.Sprintf("is %s behind", output.FormatSeconds(behind))
 		}
@@ -514,14 +514,14 @@ func printHistory(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup) e
 	now := s.Now()
 	return output.PrintRows(p, []output.Column[kctlmsg.Rebalance]{
 		{
-			Key: "when", Value: func(r kctlmsg.Rebalance) any { return units.FormatTimestamp(r.StartedMs) },
+			Key: "when", Value: func(r kctlmsg.Rebalance) any { return humanize.Timestamp(r.StartedMs) },
 			Text: func(r kctlmsg.Rebalance) string { return units.FormatAgo(time.UnixMilli(r.StartedMs), now) },
 		},
 		{Key: "generation", Right: true, Value: func(r kctlmsg.Rebalance) any { return r.Generation }},
 		{Key: "members", Right: true, Value: func(r kctlmsg.Rebalance) any { return r.Members }},
 		{Key: "removed", Right: true, Value: func(r kctlmsg.Rebalance) any { return r.Removed }},
 		{Key: "took", Right: true, Value: func(r kctlmsg.Rebalance) any { return r.TookMs }, Text: func(r kctlmsg.Rebalance) string {
-			return units.ShortDuration(time.Duration(r.TookMs) * time.Millisecond)
+			return humanize.Duration(time.Duration(r.TookMs) * time.Millisecond)
 		}},
 		{Key: "cause", Value: func(r kctlmsg.Rebalance) any { return r.Cause }},
 		{Key: "member", Value: func(r kctlmsg.Rebalance) any { return r.Member }},

@@ -13,7 +13,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops/groupops"
 	"github.com/karstlog/karst/internal/util/humanize"
 )
@@ -128,7 +127,7 @@ func countOrNothing(n *int64) string {
 	if n == nil {
 		return ""
 	}
-	return units.FormatCount(*n)
+	return humanize.Number(*n)
 }
 
 func groupListCommand(s *ui.Session) *cli.Command {

@@ -15,7 +15,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/mirrorconfig"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/mirror"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/mirrorops"
@@ -180,8 +179,8 @@ func printPlan(s *ui.Session, printer *output.Printer, p plan) error {
 		err := output.PrintTable(printer, []output.Column[row]{
 			{Key: "topic", Value: func(t row) any { return t.Name }},
 			{Key: "partitions", Right: true, Value: func(t row) any { return t.Partitions }},
-			{Key: "records", Right: true, Text: func(t row) string { return output.OrUnknown(t.Records, units.FormatCount) }},
-			{Key: "size", Right: true, Text: func(t row) string { return output.OrUnknown(t.Bytes, units.FormatSize) }},
+			{Key: "records", Right: true, Text: func(t row) string { return output.OrUnknown(t.Records, humanize.Number) }},
+			{Key: "size", Right: true, Text: func(t row) string { return output.OrUnknown(t.Bytes, humanize.Size) }},
 			{Key: "action", Text: row.actionText},
 		}, p.topics())
 		if err != nil {
@@ -221,7 +220,7 @@ func (t plannedTopic) actionText() string {
 func (p plan) total() string {
 	var topics, partitions int
 	var bytes int64
-	size := units.FormatSize
+	size := humanize.Size
 	for _, t := range p.Topics {
 		if t.RejectReason != "" {
 			continue
@@ -232,7 +231,7 @@ func (p plan) total() string {
 		}
 	}
 	return fmt.Sprintf("%s (%s, %s), %s from %s",
-		units.Count(topics, "topic"), units.Count(partitions, "partition"), size(bytes),
+		humanize.Count(topics, "topic"), humanize.Count(partitions, "partition"), size(bytes),
 		groupsACLsQuotasText(p.MirrorMetadata), ui.Printable(p.source))
 }
 

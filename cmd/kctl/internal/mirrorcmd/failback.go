@@ -13,7 +13,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/mirrorops"
 	"github.com/karstlog/karst/internal/ops/mirrorops/failback"
@@ -142,11 +141,11 @@ func runFailback(s *ui.Session, c *cli.Context, b *clusterPair) (rows []failback
 	if deleted > 0 {
 		s.Warn("%s written since the cutover cannot be sent to the source, because the records were deleted from "+
 			"this cluster by retention or a DeleteRecords request; use -o wide to see the affected partitions",
-			units.Count(deleted, "offset"))
+			humanize.Count(deleted, "offset"))
 	}
 	if status == ops.Done {
-		s.Info("sent %s from %s to the source; start the clients with bootstrap.servers=%s", units.Count(sent, "record"),
-			units.Count(len(job.Topics), "topic"), b.status.Settings[clientauth.Bootstrap])
+		s.Info("sent %s from %s to the source; start the clients with bootstrap.servers=%s", humanize.Count(sent, "record"),
+			humanize.Count(len(job.Topics), "topic"), b.status.Settings[clientauth.Bootstrap])
 	}
 	return rows, err
 }
@@ -188,9 +187,9 @@ func warnOfRemovedRecords(s *ui.Session, rows []failback.Row, dryRun bool) {
 			topic, humanize.ShellQuote(topic), humanize.ShellQuote(strings.Join(starts[topic], ",")))
 	}
 	if tombstones > 0 && dryRun {
-		s.Info("would recreate %s that compaction removed from this cluster", units.Count(tombstones, "tombstone"))
+		s.Info("would recreate %s that compaction removed from this cluster", humanize.Count(tombstones, "tombstone"))
 	} else if tombstones > 0 {
-		s.Info("recreated %s that compaction had removed from this cluster", units.Count(tombstones, "tombstone"))
+		s.Info("recreated %s that compaction had removed from this cluster", humanize.Count(tombstones, "tombstone"))
 	}
 }
 
@@ -220,7 +219,7 @@ func failbackTopics(s *ui.Session, m kctlmsg.Mirror, cancel bool) (topics []kctl
 
 func cancelFailback(s *ui.Session, c *cli.Context, job failback.Job) error {
 	status, err := cmdline.RunChange(s, c, job.Local, ops.Change{Apply: job.Cancel, Confirm: job.Local.WaitForMetadata})
-	topics := units.Count(len(job.Topics), "topic")
+	topics := humanize.Count(len(job.Topics), "topic")
 	switch status {
 	case ops.Planned:
 		s.Info("would make %s writable", topics)

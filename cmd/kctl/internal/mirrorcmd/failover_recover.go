@@ -14,10 +14,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/mirror"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
@@ -51,7 +51,7 @@ func failoverCommand(s *ui.Session) *cli.Command {
 		Key: "lag_records", Head: "LAST KNOWN LAG", Right: true,
 		Doc:   "number of offsets not yet copied when the source last responded; null if unknown",
 		Value: func(l loss) any { return output.NilIfUnknown(l.LagRecords) },
-		Text:  func(l loss) string { return output.OrUnknown(output.NilIfUnknown(l.LagRecords), units.FormatCount) },
+		Text:  func(l loss) string { return output.OrUnknown(output.NilIfUnknown(l.LagRecords), humanize.Number) },
 	}, output.Column[loss]{
 		Key: "aborted_transactions", Doc: "open transactions that the failover aborts, each with producer_id and " +
 			"start_offset",
@@ -118,14 +118,14 @@ func failoverSummary(planned kctlmsg.ChangeMirrorResponse) []string {
 		}
 	}
 	lines := []string{
-		fmt.Sprintf("mirroring of %s stops permanently", units.Count(len(planned.Topics), "topic")),
-		fmt.Sprintf("not copied: %s, plus anything written to the source since it last responded", units.Count(lag, "record")),
+		fmt.Sprintf("mirroring of %s stops permanently", humanize.Count(len(planned.Topics), "topic")),
+		fmt.Sprintf("not copied: %s, plus anything written to the source since it last responded", humanize.Count(lag, "record")),
 	}
 	if unknown > 0 {
-		lines = append(lines, "the lag is unknown for "+units.Count(unknown, "partition"))
+		lines = append(lines, "the lag is unknown for "+humanize.Count(unknown, "partition"))
 	}
 	if aborted > 0 {
-		lines = append(lines, "aborted: "+units.Count(aborted, "open transaction"))
+		lines = append(lines, "aborted: "+humanize.Count(aborted, "open transaction"))
 	}
 	for _, l := range planned.Losses {
 		if l.Reason != "" {
@@ -180,7 +180,7 @@ func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error)
 	var lines []string
 	for _, l := range planned.Losses {
 		lines = append(lines, ui.Printable(fmt.Sprintf("%s-%d loses %s starting at offset %d: %s",
-			l.Topic, l.Partition, units.Count(l.To-l.From, "offset"), l.From, l.Reason)))
+			l.Topic, l.Partition, humanize.Count(l.To-l.From, "offset"), l.From, l.Reason)))
 	}
 	ch.q.Topics = mirrorops.ExactPatterns(planned.Topics)
 	changed := planned

@@ -9,18 +9,19 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/mirror"
 	"github.com/karstlog/karst/internal/ops/mirrorops"
+	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
 func groupsACLsQuotasText(x kctlmsg.MirrorMetadata) string {
 	return fmt.Sprintf("%s, %s and %s",
-		units.Count(x.Groups, "group"), units.Count(x.ACLs, "ACL"), units.Count(x.Quotas, "quota"))
+		humanize.Count(x.Groups, "group"), humanize.Count(x.ACLs, "ACL"), humanize.Count(x.Quotas, "quota"))
 }
 
 // settingText returns a setting's value for a table, in which a certificate is not shown in full.
 func settingText(value string) string {
 	if n := strings.Count(value, "-----BEGIN "); n > 0 {
-		return "(" + units.Count(n, "certificate") + ")"
+		return "(" + humanize.Count(n, "certificate") + ")"
 	}
 	return value
 }
@@ -45,7 +46,7 @@ func noteLines(notes []mirrorops.Note, all bool) (lines [][]string) {
 		lines = append(lines, []string{
 			"more:",
 			fmt.Sprintf("%s not shown; run `kctl mirror create` or `kctl mirror status` with -o wide to show all",
-				units.Count(left, "note")),
+				humanize.Count(left, "note")),
 		})
 	}
 	return lines
@@ -97,10 +98,10 @@ func (p progress) lag() string {
 	if p.last != nil {
 		return output.FormatStale(p.last.Records)
 	}
-	return output.OrUnknown(p.LagRecords, units.FormatCount)
+	return output.OrUnknown(p.LagRecords, humanize.Number)
 }
 
-func (p progress) rate() string { return units.FormatSize(int64(p.BytesPerSecond)) + "/s" }
+func (p progress) rate() string { return humanize.Size(int64(p.BytesPerSecond)) + "/s" }
 
 // line describes the progress in one line.
 func (p progress) line() string {
@@ -117,7 +118,7 @@ func (p progress) line() string {
 		return p.obstacles[0].Reason
 	}
 	return fmt.Sprintf("%s copied, lag %s, time lag %s, %s, time left %s", p.percent(),
-		units.Count(*p.LagRecords, "record"), output.OrUnknown(p.LagMs, units.FormatDurationMillis), p.rate(),
+		humanize.Count(*p.LagRecords, "record"), output.OrUnknown(p.LagMs, units.FormatDurationMillis), p.rate(),
 		output.OrUnknown(p.LeftMs, units.FormatDurationMillis))
 }
 

@@ -16,7 +16,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops/mirrorops"
 	"github.com/karstlog/karst/internal/security/clientauth"
 	"github.com/karstlog/karst/internal/util/humanize"
@@ -111,7 +110,7 @@ func statusColumns() []output.Column[status] {
 	return append(listColumns(), []output.Column[status]{
 		{
 			Key: "time", Doc: "when the status was retrieved",
-			Value: func(m status) any { return units.FormatTimestamp(m.at.UnixMilli()) },
+			Value: func(m status) any { return humanize.Timestamp(m.at.UnixMilli()) },
 		},
 		{
 			Key: "settings", Doc: "mirror settings as names and values; secrets are hidden",
@@ -193,7 +192,7 @@ func list(s *ui.Session, c *cli.Context) (rows []status, _ error) {
 			s.Warn("mirror %s: %s", m.Name, p.line())
 		}
 		if n := len(m.NotMirrored()); n > 0 {
-			s.Warn("mirror %s is not copying %s matched by its filters", m.Name, units.Count(n, "topic"))
+			s.Warn("mirror %s is not copying %s matched by its filters", m.Name, humanize.Count(n, "topic"))
 		}
 	}
 	for _, id := range all.Unreachable {
@@ -340,7 +339,7 @@ func newNotes(before, now []mirrorops.Note) []mirrorops.Note {
 func printStatus(s *ui.Session, p *output.Printer, m status) error {
 	fmt.Fprintf(s.Out, "mirror %s  %s  from %s\n%s; %s, %s\n", m.Name, m.State,
 		ui.Printable(m.Settings[clientauth.Bootstrap]),
-		m.progress().line(), units.Count(len(m.Topics), "topic"), groupsACLsQuotasText(m.MirrorMetadata))
+		m.progress().line(), humanize.Count(len(m.Topics), "topic"), groupsACLsQuotasText(m.MirrorMetadata))
 	var errs []error
 	if p.Format == "wide" {
 		lines := [][]string{{"  source cluster id", ui.Printable(m.SourceID)}}

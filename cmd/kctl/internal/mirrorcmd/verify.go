@@ -186,9 +186,9 @@ func summarizeVerification(s *ui.Session, name string, rows []verify.Row) error 
 			"result \"missing\" (only mirrored data is compared)")
 	}
 	advice := "run " + humanize.Command("`kctl mirror status %s`", name) + " to check for lag and failures"
-	different := t.describe(verify.Different, units.Count(t.partitions[verify.Different], "partition"))
+	different := t.describe(verify.Different, humanize.Count(t.partitions[verify.Different], "partition"))
 	incomplete := t.describe(verify.Incomplete,
-		fmt.Sprintf("%d of %s", t.partitions[verify.Incomplete], units.Count(t.all, "partition")))
+		fmt.Sprintf("%d of %s", t.partitions[verify.Incomplete], humanize.Count(t.all, "partition")))
 	switch {
 	case different != "":
 		return &exit.Error{Status: exit.Unhealthy, Advice: advice, Text: "the destination differs from the source in " +
@@ -197,13 +197,13 @@ func summarizeVerification(s *ui.Session, name string, rows []verify.Row) error 
 		return &exit.Error{
 			Status: exit.Precondition, Advice: advice + "; increase --wait to give the mirror more time",
 			Text: fmt.Sprintf("no difference in %s, but %s could not be fully compared",
-				units.Count(t.records, "record"), incomplete),
+				humanize.Count(t.records, "record"), incomplete),
 		}
 	case t.records == 0:
 		s.Info("no records were compared, because no record exists in both clusters")
 	default:
 		s.Info("identical in both clusters: %s in %s",
-			units.Count(t.records, "record"), units.Count(t.partitions[verify.Equal], "partition"))
+			humanize.Count(t.records, "record"), humanize.Count(t.partitions[verify.Equal], "partition"))
 	}
 	hasNotes := func(r verify.Row) bool {
 		return r.Subject != verify.Records && r.Outcome == verify.Equal && len(r.Notes) > 0

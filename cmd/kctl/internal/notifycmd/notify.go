@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/util/humanize"
 )
 
 // Command is `kctl notify`. ids lists the ids of all findings.
@@ -65,12 +65,12 @@ func sendTest(s *ui.Session, c *cli.Context) ([]ops.TestMessage, error) {
 		}
 	}
 	if len(failed) == 0 {
-		s.Info("the webhook accepted %s", units.Count(len(sent), "test message"))
+		s.Info("the webhook accepted %s", humanize.Count(len(sent), "test message"))
 		return sent, nil
 	}
 	return sent, &exit.Error{
 		Status: exit.Unhealthy, Advice: "see docs/monitoring.md for how to configure the webhook",
 		Text: fmt.Sprintf("the test failed on %d of %s (broker IDs: %s)",
-			len(failed), units.Count(len(sent), "broker"), output.JoinInts(failed)),
+			len(failed), humanize.Count(len(sent), "broker"), output.JoinInts(failed)),
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
@@ -32,7 +31,7 @@ func FormatSeconds(s *float64) string {
 	if *s < 10 {
 		return fmt.Sprintf("%.1fs", *s)
 	}
-	return units.ShortDuration(time.Duration(*s * float64(time.Second)))
+	return humanize.Duration(time.Duration(*s * float64(time.Second)))
 }
 
 func NilIfEmpty(s string) *string {
@@ -62,12 +61,12 @@ func OrUnknown(n *int64, format func(int64) string) string {
 func SizeColumn[T any](key, head, doc string, bytes func(T) int64) Column[T] {
 	return Column[T]{
 		Key: key, Head: head, Doc: doc, Right: true, Value: func(r T) any { return NilIfUnknown(bytes(r)) },
-		Text: func(r T) string { return OrUnknown(NilIfUnknown(bytes(r)), units.FormatSize) },
+		Text: func(r T) string { return OrUnknown(NilIfUnknown(bytes(r)), humanize.Size) },
 	}
 }
 
 // FormatStale formats a count whose current value is unknown. n is the last known value.
-func FormatStale(n int64) string { return "unknown (was " + units.FormatCount(n) + ")" }
+func FormatStale(n int64) string { return "unknown (was " + humanize.Number(n) + ")" }
 
 // StaleColumn returns a column of counts that may be out of date. A table shows such a count as
 // "unknown", with the last known value. Machine-readable output keeps a stale count above 0,
@@ -87,7 +86,7 @@ func StaleColumn[T any](key, head, doc string, count func(T) (n int, stale bool)
 			if stale {
 				return FormatStale(int64(n))
 			}
-			return units.FormatCount(int64(n))
+			return humanize.Number(int64(n))
 		},
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/util/humanize"
 )
 
 type sampleRow struct {
@@ -24,7 +24,7 @@ func sampleColumns() []Column[sampleRow] {
 		{Key: "name", Doc: "its name", Value: func(r sampleRow) any { return r.name }},
 		{
 			Key: "size_bytes", Head: "SIZE", Right: true, Doc: "its size", Value: func(r sampleRow) any { return r.size },
-			Text: func(r sampleRow) string { return units.FormatSize(r.size) },
+			Text: func(r sampleRow) string { return humanize.Size(r.size) },
 		},
 		{Key: "note", Doc: "a remark", Value: func(r sampleRow) any { return r.note }},
 		{Key: "tags", Wide: true, Doc: "words", Value: func(r sampleRow) any { return r.tags }},

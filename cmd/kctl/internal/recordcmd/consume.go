@@ -18,7 +18,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/recordops"
 	"github.com/karstlog/karst/internal/util/humanize"
@@ -261,7 +260,7 @@ func noteMoreRecords(s *ui.Session, ranges []recordio.OffsetRange, shown int) {
 	}
 	if all > int64(shown) {
 		s.Info("showing the last %d of %s records; use -s start to show all, or --follow to wait for new records",
-			shown, units.FormatCount(all))
+			shown, humanize.Number(all))
 	}
 }
 
@@ -428,7 +427,7 @@ func (o *recordOutput) idleHint(ranges []recordio.OffsetRange, unread int) strin
 		earlier += sp.From - sp.Log.Start
 	}
 	if earlier > 0 && o.q.tail == 0 {
-		text += fmt.Sprintf("; use -s start to include %s", units.Count(earlier, "earlier record"))
+		text += fmt.Sprintf("; use -s start to include %s", humanize.Count(earlier, "earlier record"))
 	}
 	return text
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/internal/util/humanize"
 )
 
 // recordWriter appends one record to b in the selected output format.
@@ -67,7 +67,7 @@ func appendIndented(b, compact []byte) []byte {
 }
 
 func appendHexDump(b []byte, r *kgo.Record, metaOnly bool) []byte {
-	b = fmt.Appendf(b, "%s-%d@%d %s key=%s value=%s\n", r.Topic, r.Partition, r.Offset, units.FormatTimestamp(r.Timestamp.UnixMilli()),
+	b = fmt.Appendf(b, "%s-%d@%d %s key=%s value=%s\n", r.Topic, r.Partition, r.Offset, humanize.Timestamp(r.Timestamp.UnixMilli()),
 		sizeOrNull(r.Key), sizeOrNull(r.Value))
 	if metaOnly {
 		return b

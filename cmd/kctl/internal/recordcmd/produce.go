@@ -226,11 +226,11 @@ func (p produceResult) String() string {
 	if p.records == 1 {
 		records = "record"
 	}
-	text := fmt.Sprintf("%s %s, %s, to %s in %s", units.FormatCount(p.records), records, units.FormatSize(p.bytes), p.topic,
+	text := fmt.Sprintf("%s %s, %s, to %s in %s", humanize.Number(p.records), records, humanize.Size(p.bytes), p.topic,
 		p.elapsed.Round(time.Millisecond))
 	if p.elapsed > 500*time.Millisecond {
-		text += fmt.Sprintf(" (%s/s, %s/s)", units.FormatCount(int64(float64(p.records)/p.elapsed.Seconds())),
-			units.FormatSize(int64(float64(p.bytes)/p.elapsed.Seconds())))
+		text += fmt.Sprintf(" (%s/s, %s/s)", humanize.Number(int64(float64(p.records)/p.elapsed.Seconds())),
+			humanize.Size(int64(float64(p.bytes)/p.elapsed.Seconds())))
 	}
 	return text
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
@@ -84,7 +85,7 @@ func readThrough(br *bufio.Reader, delimiter byte) ([]byte, error) {
 		part, err := br.ReadSlice(delimiter)
 		if len(out)+len(part) > recordio.MaxInputRecordBytes {
 			return nil, exit.Usagef("an input record is larger than %s; check that --input matches the data",
-				units.FormatSize(recordio.MaxInputRecordBytes))
+				humanize.Size(recordio.MaxInputRecordBytes))
 		}
 		out = append(out, part...)
 		switch {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/util/humanize"
 )
 
 // MaxInputRecordBytes limits the size of an input record, so that a wrong --input cannot exhaust memory.
@@ -44,7 +45,7 @@ func NewGenerator(text string) (*Generator, error) {
 		*target = n
 	}
 	if g.size > MaxInputRecordBytes {
-		return nil, exit.Usagef("--gen: size must be at most %s", units.FormatSize(MaxInputRecordBytes))
+		return nil, exit.Usagef("--gen: size must be at most %s", humanize.Size(MaxInputRecordBytes))
 	}
 	g.rng = rand.New(rand.NewPCG(uint64(seed), 0))
 	const alphabet = "abcdefghijklmnopqrstuvwxyz0123456789"

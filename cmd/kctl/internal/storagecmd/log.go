@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops/recordops"
+	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
@@ -196,7 +196,7 @@ func entryMembers(e inspect.DumpEntry) output.Object {
 	case e.Time != nil:
 		return output.Object{
 			{Key: "kind", Value: "timeindex"},
-			{Key: "timestamp", Value: units.FormatTimestamp(e.Time.Timestamp)},
+			{Key: "timestamp", Value: humanize.Timestamp(e.Time.Timestamp)},
 			{Key: "offset", Value: e.Time.Offset},
 		}
 	case e.Aborted != nil:
@@ -213,7 +213,7 @@ func entryMembers(e inspect.DumpEntry) output.Object {
 			{Key: "producer_id", Value: p.ID},
 			{Key: "producer_epoch", Value: p.Epoch},
 			{Key: "last_sequence", Value: p.LastSequence},
-			{Key: "last_timestamp", Value: units.FormatTimestamp(p.LastTimestamp)},
+			{Key: "last_timestamp", Value: humanize.Timestamp(p.LastTimestamp)},
 			{Key: "coordinator_epoch", Value: p.CoordinatorEpoch},
 			{Key: "txn_first_offset", Value: p.TxnFirst},
 		}
@@ -260,7 +260,7 @@ func batchMembers(e inspect.DumpEntry) output.Object {
 		{Key: "control", Value: b.Control()},
 		{Key: "codec", Value: b.Codec().String()},
 		{Key: "timestamp_type", Value: stamped},
-		{Key: "max_timestamp", Value: units.FormatTimestamp(b.MaxTimestamp())},
+		{Key: "max_timestamp", Value: humanize.Timestamp(b.MaxTimestamp())},
 		{Key: "size", Value: b.Size()},
 		{Key: "crc", Value: "ok"},
 	}
@@ -280,11 +280,11 @@ func (d *dumper) showRecords(b batch.Batch) error {
 	}
 	for d.reader.Next() {
 		r, rec := d.reader.Record(), d.record()
-		line := fmt.Appendf(nil, "  offset=%d timestamp=%s key=%s headers=%s value=%s\n", r.Offset, units.FormatTimestamp(r.Timestamp),
+		line := fmt.Appendf(nil, "  offset=%d timestamp=%s key=%s headers=%s value=%s\n", r.Offset, humanize.Timestamp(r.Timestamp),
 			recordops.AppendBytes(nil, r.Key), recordops.AppendHeaders(nil, rec.Headers), recordops.AppendBytes(nil, r.Value))
 		if d.jsonl {
 			line = recordops.AppendString([]byte(`{"file":`), []byte(d.file))
-			line = fmt.Appendf(line, `,"kind":"record","offset":%d,"timestamp":%q,"key":%s,"headers":%s,"value":%s}`+"\n", r.Offset, units.FormatTimestamp(r.Timestamp),
+			line = fmt.Appendf(line, `,"kind":"record","offset":%d,"timestamp":%q,"key":%s,"headers":%s,"value":%s}`+"\n", r.Offset, humanize.Timestamp(r.Timestamp),
 				recordops.AppendBytes(nil, r.Key), recordops.AppendHeaders(nil, rec.Headers), recordops.AppendBytes(nil, r.Value))
 		}
 		if _, err := d.s.Out.WriteString(ui.Printable(string(line))); err != nil {

@@ -16,7 +16,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 	"github.com/karstlog/karst/internal/util/vfs"
@@ -66,7 +65,7 @@ func verifyColumns() []output.Column[verifyResult] {
 		{
 			Key: "size_bytes", Head: "SIZE", Right: true, Doc: "total size of the .log files in bytes",
 			Value: func(v verifyResult) any { return v.report.Bytes },
-			Text:  func(v verifyResult) string { return units.FormatSize(v.report.Bytes) },
+			Text:  func(v verifyResult) string { return humanize.Size(v.report.Bytes) },
 		},
 		{
 			Key: "problems", Doc: "for each problem: file, position (-1 if the problem affects the whole file), " +

@@ -8,10 +8,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/archiveops"
 	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
@@ -103,7 +103,7 @@ func archivedPartitionColumns(t *kctlmsg.ArchivedTopic) []output.Column[partitio
 	offset := func(n int64) string { return fmt.Sprint(n) }
 	return []output.Column[partitionDetail]{
 		column("LOCAL START", offset, func(p kctlmsg.ArchivedPartition) int64 { return p.LocalStart }),
-		column("ARCHIVED", units.FormatSize, func(p kctlmsg.ArchivedPartition) int64 { return p.ArchivedBytes }),
-		column("TO UPLOAD", units.FormatSize, func(p kctlmsg.ArchivedPartition) int64 { return p.LagBytes }),
+		column("ARCHIVED", humanize.Size, func(p kctlmsg.ArchivedPartition) int64 { return p.ArchivedBytes }),
+		column("TO UPLOAD", humanize.Size, func(p kctlmsg.ArchivedPartition) int64 { return p.LagBytes }),
 	}
 }

@@ -16,7 +16,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/archiveops"
 	"github.com/karstlog/karst/internal/ops/configops"
@@ -66,7 +65,7 @@ func archivedDetail() output.Column[change] {
 	return c
 }
 
-func sizeText(v any) string { return units.FormatSize(v.(int64)) }
+func sizeText(v any) string { return humanize.Size(v.(int64)) }
 
 func topicDelete(s *ui.Session, c *cli.Context) ([]change, error) {
 	l, ctx, closeClient, err := admin.Open(s, c)

@@ -250,7 +250,7 @@ func (f partitionFacts) detailOf(topic string, p kmsg.MetadataResponseTopicParti
 		d.Size = &n
 	}
 	if ms, ok := f.last[tp]; ok {
-		text := units.FormatTimestamp(ms)
+		text := humanize.Timestamp(ms)
 		d.LastWrite, d.lastMillis = &text, ms
 	}
 	if f.elr != nil {
@@ -270,7 +270,7 @@ func (d topicDetail) summary() []string {
 		parts = append(parts, *d.cleanup)
 	}
 	if d.size >= 0 {
-		parts = append(parts, units.FormatSize(d.size))
+		parts = append(parts, humanize.Size(d.size))
 	}
 	if d.internal {
 		parts = append(parts, "internal")

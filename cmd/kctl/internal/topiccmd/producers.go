@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/protocol/kctlmsg"
@@ -41,7 +40,7 @@ func producerText(w kctlmsg.ProducerStats) string {
 	if w.WroteAgoMs < 0 {
 		text += "nothing written"
 	} else {
-		text += fmt.Sprintf("%.1f records/s, %s/s, last write %s", w.RecordRate, units.FormatSize(int64(w.ByteRate)),
+		text += fmt.Sprintf("%.1f records/s, %s/s, last write %s", w.RecordRate, humanize.Size(int64(w.ByteRate)),
 			ago(w.WroteAgoMs))
 	}
 	if w.Throttles > 0 {

@@ -20,10 +20,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/internal/ops/partitionops"
+	"github.com/karstlog/karst/internal/util/humanize"
 )
 
 func Command(s *ui.Session) *cli.Command {
@@ -99,7 +99,7 @@ func sizeOrNothing(n *int64) string {
 	if n == nil {
 		return ""
 	}
-	return units.FormatSize(*n)
+	return humanize.Size(*n)
 }
 
 func topicListCommand(s *ui.Session) *cli.Command {

@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/archiveops"
+	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
@@ -176,12 +177,12 @@ func deletedColumns(now func() time.Time) []output.Column[kctlmsg.DeletedTopic] 
 			func(t topic) int64 { return t.Bytes }),
 		{
 			Key: "deleted", Doc: "time of the deletion",
-			Value: func(t topic) any { return units.FormatTimestamp(t.DeletedMs) },
+			Value: func(t topic) any { return humanize.Timestamp(t.DeletedMs) },
 			Text:  func(t topic) string { return units.FormatAgo(time.UnixMilli(t.DeletedMs), now()) },
 		},
 		{
 			Key: "expires", Doc: "time until which the topic can be restored, unless a disk fills up first",
-			Value: func(t topic) any { return units.FormatTimestamp(t.ExpiresMs) },
+			Value: func(t topic) any { return humanize.Timestamp(t.ExpiresMs) },
 		},
 		{
 			Key: "incomplete_partitions", Head: "INCOMPLETE", Right: true,

@@ -16,10 +16,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/configops"
 	"github.com/karstlog/karst/internal/ops/groupops"
+	"github.com/karstlog/karst/internal/util/humanize"
 )
 
 // outputFormat returns the value of -o or its default.
@@ -75,7 +75,7 @@ func usageColumns(now func() time.Time) []output.Column[*ops.Usage] {
 				if u.LastWrite.IsZero() {
 					return nil
 				}
-				return units.FormatTimestamp(u.LastWrite.UnixMilli())
+				return humanize.Timestamp(u.LastWrite.UnixMilli())
 			},
 			Text: func(u *ops.Usage) string { return u.LastWriteText(now()) },
 		},

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops/txnops"
+	"github.com/karstlog/karst/internal/util/humanize"
 )
 
 func Command(s *ui.Session) *cli.Command {
@@ -58,7 +59,7 @@ func txnColumns() []output.Column[txnops.Transaction] {
 			Key: "timeout_seconds", Head: "TIMEOUT", Right: true, Doc: "the transaction timeout, after which an open " +
 				"transaction is aborted",
 			Value: func(t txnops.Transaction) any { return t.Timeout.Seconds() },
-			Text:  func(t txnops.Transaction) string { return units.ShortDuration(t.Timeout) },
+			Text:  func(t txnops.Transaction) string { return humanize.Duration(t.Timeout) },
 		},
 		{
 			Key: "partition_count", Head: "PARTITIONS", Right: true, Doc: "number of partitions in the transaction",

@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/util/humanize"
 	javaproperties "github.com/karstlog/karst/internal/util/properties"
 	"github.com/karstlog/karst/internal/util/textfile"
 	"github.com/karstlog/karst/internal/util/timeparse"
@@ -27,7 +28,7 @@ func (s *Session) ReadText(file string) ([]byte, error) {
 	defer func() { _ = in.Close() }()
 	b, err := io.ReadAll(io.LimitReader(in, MaxInputFile+1))
 	if len(b) > MaxInputFile {
-		return nil, exit.Usagef("%s is larger than %s", InputName(file), units.FormatSize(MaxInputFile))
+		return nil, exit.Usagef("%s is larger than %s", InputName(file), humanize.Size(MaxInputFile))
 	}
 	if err == nil {
 		b, err = textfile.Decode(b)
@@ -96,7 +97,7 @@ func (s *Session) ParsePastTime(c *cli.Context, flag string) (time.Time, error) 
 	if err != nil {
 		return t, exit.Usagef("--%s: %s", flag, err)
 	}
-	s.Info("--%s is %s (%s)", flag, units.FormatTimestamp(t.UnixMilli()), units.FormatAgo(t, now))
+	s.Info("--%s is %s (%s)", flag, humanize.Timestamp(t.UnixMilli()), units.FormatAgo(t, now))
 	if timeparse.MayBeSecondsOrYear(text) {
 		s.Warn(timeparse.WrongUnitWarning, text)
 	}

@@ -1,4 +1,5 @@
-// Package units parses and formats sizes, durations and times.
+// Package units parses the sizes, durations and times of a command line, and reports invalid ones
+// as usage errors. It also has the formats that kctl needs in addition to those of package humanize.
 package units
 
 import (
@@ -54,39 +55,19 @@ func MillisToDuration(n int) time.Duration {
 	return time.Duration(max(-most, min(int64(n), most))) * time.Millisecond
 }
 
-// FormatSize formats a number of bytes for display: "18 B", "1.2 GiB".
-func FormatSize(n int64) string { return humanize.Size(n) }
-
-// FormatCount groups the digits of a number: 18,231.
-func FormatCount(n int64) string { return humanize.Number(n) }
-
 // FormatAgo formats the time t relative to now: "3m ago".
 func FormatAgo(t, now time.Time) string {
 	d := now.Sub(t)
 	switch {
 	case d < 0:
-		return "in " + ShortDuration(-d)
+		return "in " + humanize.Duration(-d)
 	case d < time.Second:
 		return "now"
 	}
-	return ShortDuration(d) + " ago"
+	return humanize.Duration(d) + " ago"
 }
 
-func ShortDuration(d time.Duration) string { return humanize.Duration(d) }
-
-// FormatTimestamp formats a Unix time in milliseconds as RFC 3339 in UTC with milliseconds, the
-// format of timestamps in JSON output.
-func FormatTimestamp(ms int64) string { return humanize.Timestamp(ms) }
-
-// Count formats a number with its noun, in the singular or plural: "1 topic", "1,200 topics".
-func Count[N int | int64](n N, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return FormatCount(int64(n)) + " " + noun
-}
-
-// FormatDurationMillis is ShortDuration for milliseconds.
+// FormatDurationMillis is humanize.Duration for milliseconds.
 func FormatDurationMillis(ms int64) string {
-	return ShortDuration(time.Duration(ms) * time.Millisecond)
+	return humanize.Duration(time.Duration(ms) * time.Millisecond)
 }

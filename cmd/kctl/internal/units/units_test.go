@@ -1,11 +1,8 @@
 package units
 
 import (
-	"math"
 	"testing"
 	"time"
-
-	"github.com/google/go-cmp/cmp"
 )
 
 func TestSizesAndDurationsAreParsedWithUnits(t *testing.T) {
@@ -55,19 +52,7 @@ func TestParseTimeAcceptsAbsoluteAndRelativeTimes(t *testing.T) {
 	}
 }
 
-func TestNumbersAreFormattedForDisplay(t *testing.T) {
-	var got []string
-	for _, n := range []int64{0, 1023, 1024, 1536, 1 << 20, 110 << 20, math.MaxInt64} {
-		got = append(got, FormatSize(n))
-	}
-	if d := cmp.Diff([]string{"0 B", "1023 B", "1.0 KiB", "1.5 KiB", "1.0 MiB", "110 MiB", "8.0 EiB"}, got); d != "" {
-		t.Error(d)
-	}
-	for n, want := range map[int64]string{0: "0", 999: "999", 1000: "1,000", -1234567: "-1,234,567", 18231: "18,231"} {
-		if got := FormatCount(n); got != want {
-			t.Errorf("formatCount(%d) = %s", n, got)
-		}
-	}
+func TestFormatAgoIsRelativeToNow(t *testing.T) {
 	now := time.Now()
 	for d, want := range map[time.Duration]string{
 		3 * time.Minute: "3m ago", 0: "now", 50 * time.Hour: "2d ago", -5 * time.Second: "in 5s", 5 * time.Hour: "5h ago",
