@@ -66,6 +66,24 @@ type CommittedOffset struct {
 	Offset
 }
 
+// Position is a group's committed offset in one partition, with what was committed along with it.
+// It is the part of an Offset that a mirror or a restore carries over from another cluster.
+type Position struct {
+	Offset      int64
+	LeaderEpoch int32 // the epoch of the record before Offset; -1 if unknown
+	Metadata    string
+}
+
+// Restored holds the offsets of one group in a backup, under the restored topic's name.
+type Restored struct {
+	ID      string
+	Share   bool
+	Offsets map[TopicPartition]Position
+	// Finished counts the records above a share group's start offsets that it had already
+	// processed.
+	Finished int64
+}
+
 // Offset is the committed offset of a partition.
 func (g *Group) Offset(topic string, partition int32) (Offset, bool) {
 	return g.committed.get(topic, partition)

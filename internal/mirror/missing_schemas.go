@@ -12,7 +12,8 @@ import (
 // A record refers to its schema only by id. A registry that does not have the id assigns it to the
 // next new schema, and the record is then decoded with the wrong schema, often without any error.
 
-// SchemaUse is a schema id in a topic's records, with what this cluster's registry knows of it.
+// SchemaUse is a schema id in a topic's records, with what this cluster's registry knows of it. It
+// has the fields of the registry's validation.SchemaUse.
 type SchemaUse struct {
 	ID      string // a number or a GUID
 	Known   bool

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"github.com/karstlog/karst/internal/group"
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
@@ -14,29 +15,22 @@ import (
 // source, so the source's offset replaces it even if it is lower. The caller writes nothing while
 // the group has local members, or after the topic's mirroring has ended.
 
-// Position is a group's committed offset in one partition, with what was committed along with it.
-type Position struct {
-	Offset      int64
-	LeaderEpoch int32 // the epoch of the record before Offset; -1 if unknown
-	Metadata    string
-}
-
 // SourceOffset is a group's position at the source.
 type SourceOffset struct {
-	Position
+	group.Position
 	// Changed indicates that the position has changed at the source since the local group
 	// coordinator last decided whether to copy it.
 	Changed bool
 }
 
 // Next returns s updated with a position that was just read from the source.
-func (s SourceOffset) Next(read Position) SourceOffset {
+func (s SourceOffset) Next(read group.Position) SourceOffset {
 	return SourceOffset{Position: read, Changed: s.Changed || read != s.Position}
 }
 
 // LocalOffset is a group's position in this cluster.
 type LocalOffset struct {
-	Position
+	group.Position
 	Exists       bool
 	Copied       bool // the mirror wrote the offset, not a client
 	NeedsRenewal bool // half of the offset's retention time has passed, so a copied one is renewed
@@ -66,7 +60,7 @@ type OffsetHistory struct {
 // Classify returns the LocalOffset for a position with this history. The two timestamps come from
 // the clocks of different brokers, so they are ignored for an offset that the mirror is known to
 // have copied.
-func (h OffsetHistory) Classify(p Position) LocalOffset {
+func (h OffsetHistory) Classify(p group.Position) LocalOffset {
 	adopted := h.AdoptedMillis != 0
 	older := adopted && h.WrittenMillis < h.AdoptedMillis
 	copied := h.ByMirror && !older || (h.ByMirror || h.Unread) && h.CopiedBefore
@@ -122,7 +116,7 @@ func SkipAdvice(group, topic string, share bool) string {
 }
 
 // DecideOffset returns the position to commit, if any.
-func DecideOffset(source SourceOffset, local LocalOffset, log OffsetRange) (_ Position, write bool) {
+func DecideOffset(source SourceOffset, local LocalOffset, log OffsetRange) (_ group.Position, write bool) {
 	p := log.clampPosition(source.Position)
 	switch {
 	case !MayWrite(source, local):
@@ -138,7 +132,7 @@ func DecideOffset(source SourceOffset, local LocalOffset, log OffsetRange) (_ Po
 // clampPosition adapts a position to the local log. It caps the offset at the high watermark,
 // because a consumer beyond the end of the log would be reset. It drops a leader epoch that the log
 // cannot confirm, because a client would wait for a leader with that epoch, or report a truncation.
-func (l OffsetRange) clampPosition(p Position) Position {
+func (l OffsetRange) clampPosition(p group.Position) group.Position {
 	if p.Offset > l.HighWatermark || p.Offset <= l.Start || p.LeaderEpoch > l.LeaderEpoch {
 		p.LeaderEpoch = -1
 	}

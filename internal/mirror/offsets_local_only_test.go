@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/group"
 )
 
 func TestOffsetHistoryDecidesOverwriteAndRemoval(t *testing.T) {
@@ -25,7 +26,7 @@ func TestOffsetHistoryDecidesOverwriteAndRemoval(t *testing.T) {
 		{"a copied share group", OffsetHistory{Unread: true, CopiedBefore: true}, true, always},
 		{"a share group of unknown origin", OffsetHistory{Unread: true}, false, never},
 	} {
-		local := tt.history.Classify(Position{Offset: 150})
+		local := tt.history.Classify(group.Position{Offset: 150})
 		source := SourceOffset{Offset: 120}
 		p, write := DecideOffset(source, local, OffsetRange{HighWatermark: 300})
 		if write != tt.sourceWins || p.Offset != 120 || WouldLosePosition(source, local) != tt.sourceWins {

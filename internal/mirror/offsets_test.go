@@ -1,21 +1,29 @@
 package mirror
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/karstlog/karst/internal/group"
+)
 
 func TestDecideOffsetChoosesWhichOffsetsToCommit(t *testing.T) {
-	at := func(offset int64) Position { return Position{Offset: offset, LeaderEpoch: 3, Metadata: "m"} }
-	blind := func(offset int64) Position { return Position{Offset: offset, LeaderEpoch: -1, Metadata: "m"} }
-	still := func(p Position) SourceOffset { return SourceOffset{Position: p} }
-	moved := func(p Position) SourceOffset { return still(at(11)).Next(p) }
-	own := func(p Position) LocalOffset { return LocalOffset{Position: p, Exists: true} }
-	copied := func(p Position) LocalOffset { return LocalOffset{Position: p, Exists: true, Copied: true} }
+	at := func(offset int64) group.Position {
+		return group.Position{Offset: offset, LeaderEpoch: 3, Metadata: "m"}
+	}
+	blind := func(offset int64) group.Position {
+		return group.Position{Offset: offset, LeaderEpoch: -1, Metadata: "m"}
+	}
+	still := func(p group.Position) SourceOffset { return SourceOffset{Position: p} }
+	moved := func(p group.Position) SourceOffset { return still(at(11)).Next(p) }
+	own := func(p group.Position) LocalOffset { return LocalOffset{Position: p, Exists: true} }
+	copied := func(p group.Position) LocalOffset { return LocalOffset{Position: p, Exists: true, Copied: true} }
 	aging := func(l LocalOffset) LocalOffset { l.NeedsRenewal = true; return l }
-	var none Position
+	var none group.Position
 	for _, tt := range []struct {
 		name   string
 		source SourceOffset
 		local  LocalOffset
-		want   Position
+		want   group.Position
 	}{
 		{"the first copy", still(at(50)), LocalOffset{}, at(50)},
 		{"at the high watermark", still(at(100)), LocalOffset{}, at(100)},
@@ -23,9 +31,9 @@ func TestDecideOffsetChoosesWhichOffsetsToCommit(t *testing.T) {
 		{"no more records yet", still(at(150)), copied(blind(100)), none},
 		{"the records have arrived", still(at(90)), copied(blind(80)), at(90)},
 		{"at the log start", still(at(10)), LocalOffset{}, blind(10)},
-		{"an epoch above the leader's", still(Position{50, 8, "m"}), LocalOffset{}, blind(50)},
+		{"an epoch above the leader's", still(group.Position{Offset: 50, LeaderEpoch: 8, Metadata: "m"}), LocalOffset{}, blind(50)},
 		{"equal", still(at(50)), copied(at(50)), none},
-		{"only the metadata differs", still(at(50)), copied(Position{50, 3, "old"}), at(50)},
+		{"only the metadata differs", still(at(50)), copied(group.Position{Offset: 50, LeaderEpoch: 3, Metadata: "old"}), at(50)},
 		{"a reset that no controller saw", still(at(20)), copied(at(50)), at(20)},
 		{"a copy that would expire", still(at(50)), aging(copied(at(50))), at(50)},
 		{"a local reader is ahead", still(at(50)), own(at(70)), none},

@@ -62,8 +62,11 @@ func (n *Node) truncateArchive(ctx context.Context, im *metadata.Image, t mirror
 
 func (n *Node) schemaUses(ctx context.Context) (control.SchemaUses, error) {
 	state, err := n.schemas.LatestState(ctx)
-	return func(topic string, records []batch.Record) []mirror.SchemaUse {
-		return validation.SampleSchemaUses(state, topic, records)
+	return func(topic string, records []batch.Record) (uses []mirror.SchemaUse) {
+		for _, u := range validation.SampleSchemaUses(state, topic, records) {
+			uses = append(uses, mirror.SchemaUse(u)) // neither feature imports the other
+		}
+		return uses
 	}, err
 }
 

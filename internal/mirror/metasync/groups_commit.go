@@ -205,7 +205,7 @@ func (s *Service) findOffsetsToWrite(ctx context.Context, name string, source *w
 	supplied, topics := map[group.TopicPartition]mirror.SourceOffset{}, map[string]bool{}
 	for _, o := range source.Offsets {
 		c := offsetUpdate{Topic: o.Topic, Partition: o.Partition}
-		c.source.Position = mirror.Position{Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: string(o.Metadata)}
+		c.source.Position = group.Position{Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: string(o.Metadata)}
 		c.source.Changed, c.local = o.Changed, g.local.offsets[c.TopicPartition].LocalOffset
 		t := targetTopic(im, name, c.TopicPartition)
 		c.local.Rewound = t != nil && wasRewound(im, name, t, c.Partition)

@@ -85,7 +85,7 @@ func (s *Service) loadOffsets(ctx context.Context, im *metadata.Image, name stri
 		if t, _ := im.Topic(o.Topic); t == nil || !coordinator.OffsetBelongsTo(t, &o.Offset) {
 			continue
 		}
-		at := mirror.Position{Offset: s.o.Groups.ResumeOffset(o.Partition, &o.Offset), LeaderEpoch: o.LeaderEpoch}
+		at := group.Position{Offset: s.o.Groups.ResumeOffset(o.Partition, &o.Offset), LeaderEpoch: o.LeaderEpoch}
 		at.Metadata = o.Metadata
 		local := mirror.OffsetHistory{
 			WrittenMillis: o.CommitTime, AdoptedMillis: adoptedMillis(im, name, o.Topic), ByMirror: o.Mirrored,
@@ -104,7 +104,7 @@ func (s *Service) loadOffsets(ctx context.Context, im *metadata.Image, name stri
 		local := mirror.OffsetHistory{
 			WrittenMillis: start.Committed.UnixMilli(), AdoptedMillis: adoptedMillis(im, name, start.Topic),
 			Unread: start.LeaderEpoch <= 0, CopiedBefore: copied[start.Topic],
-		}.Classify(mirror.Position{Offset: start.Offset, LeaderEpoch: -1})
+		}.Classify(group.Position{Offset: start.Offset, LeaderEpoch: -1})
 		l.offsets[group.TopicPartition{Topic: start.Topic, Partition: start.Partition}] = localOffset{
 			LocalOffset: local, acknowledged: start.Complete > 0,
 			stored: group.Offset{Offset: start.Offset, CommitTime: start.Committed.UnixMilli()},

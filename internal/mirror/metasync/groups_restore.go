@@ -17,20 +17,10 @@ import (
 // noMirror, in place of a mirror's name, indicates that the offsets come from a restore.
 const noMirror = ""
 
-// RestoredGroup is the offsets of one group in a backup, under the restored topic's name.
-type RestoredGroup struct {
-	ID      string
-	Share   bool
-	Offsets map[group.TopicPartition]mirror.Position
-	// Finished counts the records above a share group's start offsets that it had already
-	// processed.
-	Finished int64
-}
-
 // CommitRestored commits the offsets of a backup, capped at the ends of the logs. It skips groups
 // that have members, and returns one result for each group. version is the restore's version in the
 // metadata, which each coordinator must have seen.
-func (s *Service) CommitRestored(ctx context.Context, version uint64, groups []RestoredGroup) []*wire.PbGroupCopied {
+func (s *Service) CommitRestored(ctx context.Context, version uint64, groups []group.Restored) []*wire.PbGroupCopied {
 	all := make([]*wire.PbSourceGroup, len(groups))
 	for i, restored := range groups {
 		g := sourcecluster.NewGroup(restored.ID, restored.Share)

@@ -38,7 +38,7 @@ type Group struct {
 	listed bool   // false if it was only asked for by name
 	// absence records, by topic, whether an offset that is not in Offsets is confirmed absent or
 	// unknown. ConfirmAbsent fills it.
-	absence map[string]mirror.Fact[mirror.Position]
+	absence map[string]mirror.Fact[group.Position]
 }
 
 // NewGroup returns a group that is to be asked for by name.

@@ -27,10 +27,10 @@ import (
 
 // Offset returns the group's position in a partition. The result can be absent only after
 // ConfirmAbsent.
-func (g *Group) Offset(tp group.TopicPartition) mirror.Fact[mirror.Position] {
+func (g *Group) Offset(tp group.TopicPartition) mirror.Fact[group.Position] {
 	switch o, ok := g.Offsets[tp]; {
 	case g.Err != nil:
-		return mirror.Unknown[mirror.Position](fmt.Errorf("failed to read group %.200q: %w", g.ID, g.Err))
+		return mirror.Unknown[group.Position](fmt.Errorf("failed to read group %.200q: %w", g.ID, g.Err))
 	case ok:
 		return mirror.Present(o.Position)
 	}
@@ -68,13 +68,13 @@ func (q GroupQuery) ConfirmAbsent(ctx context.Context, source *kgo.Client, group
 	if err != nil {
 		return err
 	}
-	absence := map[string]mirror.Fact[mirror.Position]{}
+	absence := map[string]mirror.Fact[group.Position]{}
 	for name := range topics {
 		if before[name] || after[name] {
-			absence[name] = mirror.Unknown[mirror.Position](
+			absence[name] = mirror.Unknown[group.Position](
 				fmt.Errorf("topic %s was deleted from the source, or the mirror's user does not have Describe on it", name))
 		} else if q.Topics[name] {
-			absence[name] = mirror.Absent[mirror.Position]()
+			absence[name] = mirror.Absent[group.Position]()
 		}
 	}
 	for _, g := range groups {
@@ -125,7 +125,7 @@ func (q GroupQuery) fetchOffsets(ctx context.Context, source *kgo.Client, groups
 		f := fetched[g.ID]
 		g.fail(f.Err)
 		f.Fetched.Each(func(o kadm.OffsetResponse) {
-			at := mirror.Position{Offset: o.At, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata}
+			at := group.Position{Offset: o.At, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata}
 			q.addOffset(g, o.Topic, o.Partition, at, o.Err)
 		})
 	}
@@ -164,7 +164,7 @@ func (q GroupQuery) fetchShareStarts(ctx context.Context, source *kgo.Client, gr
 				}
 				g.addFinished(o.Topic, end.Offset-start, o.Lag)
 			}
-			q.addOffset(g, o.Topic, o.Partition, mirror.Position{Offset: start, LeaderEpoch: -1}, o.Err)
+			q.addOffset(g, o.Topic, o.Partition, group.Position{Offset: start, LeaderEpoch: -1}, o.Err)
 		}
 	}
 }
@@ -197,7 +197,7 @@ func (g *Group) describeShareOffsets(ctx context.Context, admin *kadm.Client) (o
 	return offsets
 }
 
-func (q GroupQuery) addOffset(g *Group, topic string, partition int32, p mirror.Position, err error) {
+func (q GroupQuery) addOffset(g *Group, topic string, partition int32, p group.Position, err error) {
 	if p.Offset >= 0 {
 		g.Topics[topic] = true
 	}

@@ -17,8 +17,6 @@ import (
 	"github.com/karstlog/karst/internal/group"
 	"github.com/karstlog/karst/internal/group/coordinator"
 	"github.com/karstlog/karst/internal/group/share"
-	"github.com/karstlog/karst/internal/mirror"
-	"github.com/karstlog/karst/internal/mirror/metasync"
 	"github.com/karstlog/karst/internal/util/humanize"
 	"github.com/karstlog/karst/protocol/batch"
 )
@@ -72,7 +70,7 @@ func (a *attempt) commitOffsetsAndOpen(ctx context.Context, r *metadata.Restore,
 // missingGroupSettings returns notes on the settings that groups have in the backup but not in this
 // cluster. They are not restored, because they also apply to the other topics that a group
 // consumes.
-func missingGroupSettings(groups []metasync.RestoredGroup, backup, here *metadata.Image) (notes []string) {
+func missingGroupSettings(groups []group.Restored, backup, here *metadata.Image) (notes []string) {
 	for _, g := range groups {
 		r := metadata.Resource{Type: metadata.ResourceGroup, Name: g.ID}
 		var missing []string
@@ -111,12 +109,12 @@ func (a *attempt) recordLostOffsets(ctx context.Context, losses []offsetsLoss) e
 // readGroupOffsets reads from the backup the offsets that groups had in a topic. The result uses
 // the name under which the topic is restored.
 func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.RestoredTopic,
-) ([]metasync.RestoredGroup, []offsetsLoss, error) {
+) ([]group.Restored, []offsetsLoss, error) {
 	topic, ok := s.Main().Image.TopicByID(restored.Source)
 	if !ok {
 		topic, _ = s.Last().Image.TopicByID(restored.Source)
 	}
-	found := groupOffsets{name: restored.Name, byGroup: map[groupKey]*metasync.RestoredGroup{}}
+	found := groupOffsets{name: restored.Name, byGroup: map[groupKey]*group.Restored{}}
 	for _, name := range []string{metadata.OffsetsTopic, metadata.ShareStateTopic} {
 		read := found.readCommitted
 		if name == metadata.ShareStateTopic {
@@ -134,11 +132,11 @@ func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.R
 			}
 		}
 	}
-	var groups []metasync.RestoredGroup
+	var groups []group.Restored
 	for _, g := range found.byGroup {
 		groups = append(groups, *g)
 	}
-	slices.SortFunc(groups, func(a, b metasync.RestoredGroup) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(groups, func(a, b group.Restored) int { return cmp.Compare(a.ID, b.ID) })
 	return groups, found.losses, nil
 }
 
@@ -170,7 +168,7 @@ type groupKey struct {
 type groupOffsets struct {
 	name    string // the name under which the topic is restored
 	mu      sync.Mutex
-	byGroup map[groupKey]*metasync.RestoredGroup
+	byGroup map[groupKey]*group.Restored
 	losses  []offsetsLoss
 }
 
@@ -182,11 +180,11 @@ func (o *groupOffsets) addLosses(topic string, partition int32, gaps []plan.Clos
 	}
 }
 
-func (o *groupOffsets) add(k groupKey, partition int32, p mirror.Position, finished int64) {
+func (o *groupOffsets) add(k groupKey, partition int32, p group.Position, finished int64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.byGroup[k] == nil {
-		o.byGroup[k] = &metasync.RestoredGroup{ID: k.id, Share: k.share, Offsets: map[group.TopicPartition]mirror.Position{}}
+		o.byGroup[k] = &group.Restored{ID: k.id, Share: k.share, Offsets: map[group.TopicPartition]group.Position{}}
 	}
 	o.byGroup[k].Finished += finished
 	o.byGroup[k].Offsets[group.TopicPartition{Topic: o.name, Partition: partition}] = p
@@ -197,7 +195,7 @@ func (o *groupOffsets) readCommitted(t *metadata.Topic, scan func(func(batch.Bat
 	for id, committed := range groups {
 		for _, c := range committed {
 			o.add(groupKey{id: id}, c.Partition,
-				mirror.Position{Offset: c.Offset.Offset, LeaderEpoch: c.LeaderEpoch, Metadata: c.Metadata}, 0)
+				group.Position{Offset: c.Offset.Offset, LeaderEpoch: c.LeaderEpoch, Metadata: c.Metadata}, 0)
 		}
 	}
 	return err
@@ -227,7 +225,7 @@ func (o *groupOffsets) readShareGroups(t *metadata.Topic, scan func(func(batch.B
 	})
 	for k, state := range states {
 		if state.Start != share.NoStartOffset {
-			start := mirror.Position{Offset: state.Start, LeaderEpoch: -1}
+			start := group.Position{Offset: state.Start, LeaderEpoch: -1}
 			o.add(groupKey{k.Group, true}, k.Partition, start, finishedAboveStart(state))
 		}
 	}

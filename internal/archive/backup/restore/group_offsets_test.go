@@ -10,7 +10,6 @@ import (
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/group"
 	"github.com/karstlog/karst/internal/group/share"
-	"github.com/karstlog/karst/internal/mirror/metasync"
 	"github.com/karstlog/karst/internal/util/uuid"
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
@@ -61,7 +60,7 @@ func TestCommittedGroupOffsetsAreRestored(t *testing.T) {
 		old.backUp()
 
 		var got []string
-		r.commitGroups = func(groups []metasync.RestoredGroup) []*wire.PbGroupCopied {
+		r.commitGroups = func(groups []group.Restored) []*wire.PbGroupCopied {
 			for _, g := range groups {
 				for at, o := range g.Offsets {
 					got = append(got, fmt.Sprintf("%s share=%t %s-%d %d %q",
@@ -97,7 +96,7 @@ func TestRedeliveredShareGroupRecordsAreCounted(t *testing.T) {
 		}
 		old.topic(metadata.ShareStateTopic, 1)[0].append(0, record.EncodeKey(), record.EncodeValue())
 		old.backUp()
-		r.commitGroups = func([]metasync.RestoredGroup) []*wire.PbGroupCopied {
+		r.commitGroups = func([]group.Restored) []*wire.PbGroupCopied {
 			return []*wire.PbGroupCopied{{Outcome: wire.PbGroupCopied_DONE}}
 		}
 		r.start(topicT)
@@ -111,7 +110,7 @@ func TestTopicStaysClosedUntilCoordinatorResponds(t *testing.T) {
 		r.backUpGroup()
 		var resp atomic.Pointer[wire.PbGroupCopied]
 		resp.Store(&wire.PbGroupCopied{Outcome: wire.PbGroupCopied_RETRY, Reason: "is loading"})
-		r.commitGroups = func([]metasync.RestoredGroup) []*wire.PbGroupCopied {
+		r.commitGroups = func([]group.Restored) []*wire.PbGroupCopied {
 			return []*wire.PbGroupCopied{resp.Load()}
 		}
 		r.start(topicT)

@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/internal/archive"
 	"github.com/karstlog/karst/internal/archive/objstore"
 	"github.com/karstlog/karst/internal/archive/objstore/objstoretest"
-	"github.com/karstlog/karst/internal/mirror/metasync"
+	"github.com/karstlog/karst/internal/group"
 	"github.com/karstlog/karst/internal/util/uuid"
 	"github.com/karstlog/karst/protocol/kctlmsg"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -222,7 +222,7 @@ func TestIngestSurvivesElections(t *testing.T) {
 func TestTopicIsNotOpenedOnTheReportOfAFormerLeader(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p, elect := r.backUpTopic(), sync.OnceFunc(func() { r.electLeader("t", true) })
-		r.commitGroups = func([]metasync.RestoredGroup) []*wire.PbGroupCopied {
+		r.commitGroups = func([]group.Restored) []*wire.PbGroupCopied {
 			elect()
 			return nil
 		}
@@ -248,7 +248,7 @@ func TestTransactionsEndAsTheBackupHadDecided(t *testing.T) {
 				p.endTxn(aborted, false)
 				prepareCommit()
 				old.backUp()
-				r.commitGroups = func([]metasync.RestoredGroup) []*wire.PbGroupCopied {
+				r.commitGroups = func([]group.Restored) []*wire.PbGroupCopied {
 					if reelect {
 						reelect = false
 						r.electLeader("t", false)

@@ -51,7 +51,7 @@ import (
 	"github.com/karstlog/karst/internal/archive"
 	"github.com/karstlog/karst/internal/archive/backup/backupstore"
 	"github.com/karstlog/karst/internal/archive/objstore"
-	"github.com/karstlog/karst/internal/mirror/metasync"
+	"github.com/karstlog/karst/internal/group"
 	"github.com/karstlog/karst/internal/util/tasks"
 	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/protocol/kctlmsg"
@@ -74,7 +74,7 @@ type Decider interface {
 
 // Groups commits the offsets of groups in a restored topic. *metasync.Service implements it.
 type Groups interface {
-	CommitRestored(ctx context.Context, version uint64, groups []metasync.RestoredGroup) []*wire.PbGroupCopied
+	CommitRestored(ctx context.Context, version uint64, groups []group.Restored) []*wire.PbGroupCopied
 }
 
 // Options contains the dependencies of a Service.
@@ -159,7 +159,7 @@ type attempt struct {
 	// lastProgress and groups are used only on the controller. groups belongs to the goroutine of
 	// coordinate, and is nil until the groups' offsets have been read from the backup.
 	lastProgress atomic.Pointer[progress]
-	groups       *[]metasync.RestoredGroup
+	groups       *[]group.Restored
 }
 
 // minPollInterval is the shortest delay between two calls that repeat makes, and errorBackoff is

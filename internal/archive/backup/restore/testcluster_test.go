@@ -21,7 +21,7 @@ import (
 	"github.com/karstlog/karst/internal/archive/objstore"
 	"github.com/karstlog/karst/internal/archive/objstore/objstoretest"
 	"github.com/karstlog/karst/internal/archive/tier/remote"
-	"github.com/karstlog/karst/internal/mirror/metasync"
+	"github.com/karstlog/karst/internal/group"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/util/memory"
 	"github.com/karstlog/karst/internal/util/uuid"
@@ -40,7 +40,7 @@ type testCluster struct {
 	brokers map[metadata.BrokerID]*broker
 
 	// commitGroups is a stub for the group coordinators. Set it before the restore starts.
-	commitGroups func([]metasync.RestoredGroup) []*wire.PbGroupCopied
+	commitGroups func([]group.Restored) []*wire.PbGroupCopied
 	// writeFirstBackup is a stub for package backup. Set it before a takeover starts.
 	putBackup func() error
 
@@ -64,7 +64,7 @@ func withTestCluster(t *testing.T, test func(*testing.T, *testCluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &testCluster{t: t, store: objstoretest.NewMemory(), brokers: map[metadata.BrokerID]*broker{}}
 		r.mu.im, r.mu.controller = metadata.Empty(), 1
-		r.commitGroups = func([]metasync.RestoredGroup) []*wire.PbGroupCopied { return nil }
+		r.commitGroups = func([]group.Restored) []*wire.PbGroupCopied { return nil }
 		r.putBackup = func() error { return nil }
 		parts := slices.Concat(r.addBroker(1), r.addBroker(2))
 		r.must(r.propose(metadata.SetClusterID{ID: newCluster}))
@@ -275,7 +275,7 @@ func (b *broker) Decide(_ context.Context, decision func(controller.View) (metad
 	return b.testCluster.decide(decision)
 }
 
-func (b *broker) CommitRestored(_ context.Context, _ uint64, groups []metasync.RestoredGroup) []*wire.PbGroupCopied {
+func (b *broker) CommitRestored(_ context.Context, _ uint64, groups []group.Restored) []*wire.PbGroupCopied {
 	return b.testCluster.commitGroups(groups)
 }
 

@@ -169,7 +169,7 @@ type offsetPair struct {
 	share bool
 	topic kctlmsg.MirrorTopic
 
-	atSource      mirror.Fact[mirror.Position]
+	atSource      mirror.Fact[group.Position]
 	source, first int64 // the source's offset now, and in the first round
 	readsAtSource bool  // the group has offsets in the topic at the source
 	sourceBusy    bool  // the group has members at the source
@@ -185,7 +185,7 @@ func localOffset(lag kctlmsg.GroupLag, topic kctlmsg.MirrorTopic) mirror.LocalOf
 	return mirror.OffsetHistory{
 		WrittenMillis: lag.CommittedMs, AdoptedMillis: topic.AdoptedAtMs, ByMirror: lag.Mirrored != nil && *lag.Mirrored,
 		Unread: lag.Unread,
-	}.Classify(mirror.Position{Offset: lag.Committed})
+	}.Classify(group.Position{Offset: lag.Committed})
 }
 
 // evaluate returns the finding about the pair, or the zero value if there is none.

@@ -65,7 +65,7 @@ func TestGroupOffsetFindings(t *testing.T) {
 			source := sourcecluster.NewGroup("g", false)
 			if offset != none {
 				source.Topics = map[string]bool{"t": true}
-				at := mirror.Position{Offset: offset}
+				at := group.Position{Offset: offset}
 				source.Offsets[group.TopicPartition(tp)] = mirror.SourceOffset{Position: at}
 			}
 			found = check.compareGroup("g", source, here, mirror.Origins{})

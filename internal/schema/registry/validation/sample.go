@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/karstlog/karst/internal/mirror"
 	"github.com/karstlog/karst/internal/schema"
 	"github.com/karstlog/karst/internal/schema/registry/state"
 	"github.com/karstlog/karst/protocol/batch"
@@ -29,8 +28,18 @@ const (
 	minDistinctIDLimit = 3
 )
 
+// SchemaUse is a schema id in a topic's records, with what the registry knows of it.
+type SchemaUse struct {
+	ID      string // a number or a GUID
+	Known   bool
+	Decodes bool // the registry's schema matches one of the records
+	// Owners are the topics whose subjects have the id. There are none if one of the subjects is
+	// this topic's, or is not named after a topic.
+	Owners []string
+}
+
 // SampleSchemaUses returns the schemas that a sample of consecutive records of a topic refers to.
-func SampleSchemaUses(s *state.State, topic string, records []batch.Record) (uses []mirror.SchemaUse) {
+func SampleSchemaUses(s *state.State, topic string, records []batch.Record) (uses []SchemaUse) {
 	for _, part := range []struct {
 		suffix, header string
 		data           func(batch.Record) []byte
@@ -40,7 +49,7 @@ func SampleSchemaUses(s *state.State, topic string, records []batch.Record) (use
 	} {
 		for _, f := range framesOf(records, part.header, part.data) {
 			u := useOf(s, topic, topic+part.suffix, f)
-			if i := slices.IndexFunc(uses, func(seen mirror.SchemaUse) bool { return seen.ID == u.ID }); i >= 0 {
+			if i := slices.IndexFunc(uses, func(seen SchemaUse) bool { return seen.ID == u.ID }); i >= 0 {
 				uses[i].Decodes = uses[i].Decodes || u.Decodes
 			} else {
 				uses = append(uses, u)
@@ -85,13 +94,13 @@ func isLikelyID(id int32, data []byte, timestamp int64) bool {
 	return !isTime && (len(data) > 8 || id%roundID < maxIDOffset)
 }
 
-func useOf(s *state.State, topic, subject string, f schema.Frame) mirror.SchemaUse {
+func useOf(s *state.State, topic, subject string, f schema.Frame) SchemaUse {
 	view := state.View{State: s}
 	if f.ByGUID { // a GUID is a hash of the schema, so it cannot denote another one
 		_, err := view.ByGUID(f.GUID)
-		return mirror.SchemaUse{ID: schema.FormatGUID(f.GUID), Known: err == nil, Decodes: err == nil}
+		return SchemaUse{ID: schema.FormatGUID(f.GUID), Known: err == nil, Decodes: err == nil}
 	}
-	u := mirror.SchemaUse{ID: strconv.Itoa(int(f.ID))}
+	u := SchemaUse{ID: strconv.Itoa(int(f.ID))}
 	versions, _ := view.VersionsByID(f.ID, subject, true) // an error means that there are none
 	if len(versions) == 0 {
 		return u
