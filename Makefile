@@ -1,4 +1,6 @@
 # `make run` starts a broker, `make test` tests it. Both need Go and make, nothing else.
+# `make help` lists the targets.
+
 # Without a release's tag the version is empty, and kctl reports the next release with "-dev".
 VERSION ?= $(shell git describe --tags --exact-match --match 'v[0-9]*' --dirty 2>/dev/null)
 COMMIT  ?= $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
@@ -11,22 +13,30 @@ export CGO_ENABLED ?= 0
 # Builds, tests and the Dockerfile use the same flags, so that they share the build cache. They
 # leave out debug information, which would be most of the linker's work.
 SHARED_FLAGS = -trimpath -gcflags=all=-dwarf=false -ldflags=-w
-export GOFLAGS := $(filter-out $(SHARED_FLAGS),$(shell go env GOFLAGS)) $(SHARED_FLAGS)
+export GOFLAGS := $(filter-out $(SHARED_FLAGS),$(shell go env GOFLAGS 2>/dev/null)) $(SHARED_FLAGS)
 
 SEEDS ?= 3000
 # Property tests draw the same cases in every run, so that a commit passes or fails by its content.
 # With RAPID_SEED=0 they draw new ones.
 export RAPID_SEED ?= 1
 
-.PHONY: all build man run cluster dist check lint fuzz race race-clusters race-full race-quick race-costly
+.PHONY: all help build man run cluster dist check lint fuzz race race-clusters race-full race-quick race-costly
 .PHONY: test test-all test-slow test-brokers test-releases test-upgrade test-unraced
-.PHONY: stories sim groupsim mutants crash powercuts blackouts kills disks crowd chaos netchaos clustertest groupload memoryload
-.PHONY: compare consoleload ostest bench scale interop clients packagingtest generate clean
-.PHONY: life wronglife zones zonespage govulncheck systemdtest kubernetestest dockertest apache
+.PHONY: scenarios sim group-sim mutants crash power-loss-sim power-loss kills disk-rollback txn-eviction chaos
+.PHONY: network-chaos test-cluster group-load memory-load
+.PHONY: compare console-load test-os bench scale interop clients test-packaging generate clean
+.PHONY: soak soak-mutants zones zones-page govulncheck test-systemd test-kubernetes test-docker apache
 
 all: build
 
-build: bin/kctl
+##@ Build and run
+
+# A line that starts with "##@" begins a group, and "##" after a target describes it.
+help: ## list the targets
+	@awk '/^##@ / { printf "%s%s\n", gap, substr($$0, 5); gap = "\n" } \
+		/^[a-z-]+:.* ## / { printf "  %-16s %s\n", substr($$1, 1, length($$1) - 1), substr($$0, index($$0, " ## ") + 4) }' Makefile
+
+build: bin/kctl ## build bin/kctl
 
 # Compiling and linking take about a fifth less CPU time with a higher GOGC.
 bin/kctl: FORCE
@@ -50,7 +60,9 @@ DIST ?= dist
 dist: build ## build a release for PLATFORMS in DIST: archives, .deb, .rpm, SBOMs, the Helm chart, checksums
 	@LDFLAGS='$(LDFLAGS)' PLATFORMS='$(PLATFORMS)' DIST='$(DIST)' IMAGE='$(IMAGE)' scripts/dist.sh
 
-# `make lint` vets.
+##@ Tests and linters
+
+# The tests skip vet, because `make lint` runs it.
 TALLY = KCTL="$(CURDIR)/bin/kctl" go run ./test/internal/tally -vet=off -timeout 30m
 PACKAGES = $(subst $(shell go list -m),.,$(shell go list ./...))
 # with-files-that,REGEXP,FILES are the packages in which one of these files has a match.
@@ -66,10 +78,10 @@ test: build ## run the quick tests of every package; requires only Go and make
 
 test-all: test test-slow test-brokers ## also run the slow tests and those that need broker processes, earlier releases or root
 
-test-slow: build
+test-slow: build ## run the slow tests of the packages that can run in parallel
 	@$(TALLY) $(SLOW)
 
-test-brokers: build
+test-brokers: build ## run the tests of whole brokers that measure time, one package at a time
 	@$(TALLY) -p 1 $(BROKERS)
 
 test-releases: build ## check that the data and backups of every earlier release open intact
@@ -107,22 +119,24 @@ actionlint:
 govulncheck: ## scan the code that Karst calls for known vulnerabilities; requires access to vuln.go.dev
 	go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...
 
+##@ Race detector and fuzzing
+
 # Tests that walk through every crash point or flipped bit on one goroutine have nothing for the race detector to find.
 ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryOperation|TestCrashAtEveryStep|TestDirectoriesSurviveACrashAtEveryOperation|TestEveryDirectoryOperationFailsOnce|TestJournalSurvivesA|TestSimulation
 # The slow tests of these packages compute much, or start kctl hundreds of times. They would double
 # the time of `make race`, which therefore runs only their quick tests.
 COSTLY = ./cmd/kctl ./storage ./storage/commitlog ./protocol/batch
-# The race detector can find something only where code or tests start goroutines, guard against them,
-# or call what starts them. What starts them takes a context, a socket, a client or a whole broker.
+# The race detector can find something only in packages whose code or tests start goroutines,
+# synchronize them, or use something that starts them: a context, a socket, a client or a broker.
 STARTS = (^|[{;])[[:space:]]*go |\.(AfterFunc|Parallel|Context)|SlowParallel|testkit\.Run
 CONCURRENT = $(call with-files-that,$(STARTS)|"(sync|net|unsafe)["/]|/(kgo|karsttest|tasks|synctest)",*.go)
 CLUSTERS = ./test/integration/mirror ./test/integration/archive ./test/integration/schemas
-# Tests of whole processes would run a binary that is built without it, and test/lint only reads
-# the source.
-RACED = $(CLUSTERS) $(filter-out ./test/% ./test/lint $(COSTLY),$(CONCURRENT))
+# The other packages under test/ are excluded. Most of them run a kctl binary that is built without
+# the race detector.
+RACED = $(CLUSTERS) $(filter-out ./test/% $(COSTLY),$(CONCURRENT))
 # Without inlining, Karst's packages compile in a fifth less time. These quick tests count
 # allocations that only inlining avoids, so they are left to `make test`.
-NEED_INLINING = DoesNotAllocate|TestABatchParsesEachSchemaOnce
+NEED_INLINING = DoesNotAllocate(ForAFetch)?$$|TestABatchParsesEachSchemaOnce
 # These quick tests print the help of every command, which takes over a minute under the race
 # detector. `make race-costly` runs them.
 ALL_HELP = TestHelpShowsExamplesOfEveryCommand|TestHelpFitsEightyColumns
@@ -151,6 +165,8 @@ test-unraced: build ## run the tests of test-slow that `make race` omits or scal
 fuzz: ## run every fuzz target for FUZZTIME
 	@scripts/fuzz.sh $(FUZZTIME)
 
+##@ Simulation and mutation tests
+
 sim: ## simulate crashes, network partitions, power loss and disk loss with SEEDS seeds; SEED=n replays one with a full trace
 	@go test -count=1 -timeout 50m -v -run 'TestSimulation$(if $(SEED),,|TestZones)' ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -first=$(or $(FIRST),1))
 
@@ -160,58 +176,60 @@ FAULTS ?= $(if $(SEED),1,20)
 # The virtual clock advances only when all goroutines wait, so a second core would only add work.
 VIRTUAL_CLOCK = -tags virtualclock -ldflags='-w -checklinkname=0' -vet=off -count=1 -cpu 1
 
-stories: ## run scenario tests in virtual time: MONTHS months of normal operation and FAULTS fault scenarios; SEED=n prints one of each
+scenarios: ## run scenario tests in virtual time: MONTHS months of normal operation and FAULTS fault scenarios; SEED=n prints one of each
 	@GOGC=400 go test $(VIRTUAL_CLOCK) -timeout 85m $(if $(SEED),-v) \
 		./test/scenario -first=$(or $(SEED),$(FIRST),1) -months=$(MONTHS) -faults=$(FAULTS) $(FLAGS)
 
-groupsim: ## simulate consumer, share and streams groups with SEEDS seeds
+group-sim: ## simulate consumer, share and streams groups with SEEDS seeds
 	go test -count=1 -timeout 50m -run TestSimulation ./internal/group/consumer ./internal/group/share -args -seeds=$(SEEDS)
 	SIM_SEEDS=$(SEEDS) go test -count=1 -timeout 50m -run TestSimulation ./internal/group/streams
 
 mutants: ## run the mutation tests: each injected bug must make a test fail
 	@go run ./test/mutants
 
-crash: powercuts blackouts kills ## check that no acknowledged write is lost after power loss or kill -9
+##@ Fault injection
 
-powercuts: ## repeatedly simulate power loss on an in-memory disk
+crash: power-loss-sim power-loss kills ## check that no acknowledged write is lost after power loss or kill -9
+
+power-loss-sim: ## repeatedly simulate power loss on an in-memory disk
 	go test -count=1 -timeout 50m -run 'TestPowerLossLeavesASyncedPrefix|TestLogEqualsItsModel|TestCompactionShowsTheFinalState' ./storage/commitlog -rapid.checks=2000
 	go test -count=1 -timeout 50m -run TestJournalSurvivesACrashAtEveryOperation/power ./storage -args -slow-logs=1000
 	go test -count=1 -timeout 50m -run TestSlowPartitionsSurvivePowerLoss ./test/sim -args -slow-partitions=1000
 
-# The brokers' logs of the last run stay in build/blackouts.
-blackouts: build ## cut the power of one and three brokers CUTS times, and during an upgrade; FIRST=n selects other seeds; requires root
-	@rm -rf build/blackouts && mkdir -p build/blackouts
-	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 60m -v -parallel 3 -artifacts -outputdir $(CURDIR)/build/blackouts \
-		-run 'PowerLoss|Upgrade' ./test/chaos/crash -cuts=$(or $(CUTS),100) -first=$(or $(FIRST),1)
+# The brokers' logs of the last run stay in build/power-loss.
+power-loss: build ## simulate POWER_LOSSES power losses of one and of three brokers, and some during an upgrade; FIRST=n selects other seeds; requires root
+	@rm -rf build/power-loss && mkdir -p build/power-loss
+	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 60m -v -parallel 3 -artifacts -outputdir $(CURDIR)/build/power-loss \
+		-run 'PowerLoss|Upgrade' ./test/chaos/crash -power-losses=$(or $(POWER_LOSSES),100) -first=$(or $(FIRST),1)
 
 kills: build ## repeatedly kill -9 brokers under load
 	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 20m -v -run TestKill ./test/chaos/crash -args -rounds=50
 
-# The brokers' logs of the last run stay in build/disks.
-disks: SEEDS = 100
-disks: $(if $(KCTL),,build) ## test restores from older disks with SEEDS seeds; SEED=n repeats one, KCTL=path tests that binary
-	@rm -rf build/disks && mkdir -p build/disks
+# The brokers' logs of the last run stay in build/disk-rollback.
+disk-rollback: SEEDS = 100
+disk-rollback: $(if $(KCTL),,build) ## test restores from older disks with SEEDS seeds; SEED=n repeats one, KCTL=path tests that binary
+	@rm -rf build/disk-rollback && mkdir -p build/disk-rollback
 	@KCTL=$(abspath $(or $(KCTL),bin/kctl)) go test -count=1 -timeout 60m -v -parallel 5 -artifacts \
-		-outputdir $(CURDIR)/build/disks ./test/chaos/diskrollback -first=$(or $(SEED),$(FIRST),1) -seeds=$(if $(SEED),1,$(SEEDS))
+		-outputdir $(CURDIR)/build/disk-rollback ./test/chaos/diskrollback -first=$(or $(SEED),$(FIRST),1) -seeds=$(if $(SEED),1,$(SEEDS))
 
-crowd: build ## run an exactly-once application next to one whose transactional IDs and producers are evicted early
-	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 40m -v -run BesideACrowd ./test/e2e/taskfailures -idle
+txn-eviction: build ## run an exactly-once application next to one whose transactional IDs and producers are evicted early
+	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 40m -v -run TestExactlyOnceDuringEviction ./test/e2e/taskfailures -idle
 
 REQUIRE ?= full
 TIME ?= $(if $(filter full,$(REQUIRE)),10m,0s)
-# The story and the brokers' logs of the last run stay in build/life.
-LIFE = rm -rf build/life && mkdir -p build/life && KCTL=$(abspath $(or $(KCTL),bin/kctl)) \
-	go test -count=1 -timeout 0 -v -artifacts -outputdir $(CURDIR)/build/life ./test/soak -seed=$(or $(SEED),0)
+# The timeline and the brokers' logs of the last run stay in build/soak.
+SOAK = rm -rf build/soak && mkdir -p build/soak && KCTL=$(abspath $(or $(KCTL),bin/kctl)) \
+	go test -count=1 -timeout 0 -v -artifacts -outputdir $(CURDIR)/build/soak ./test/soak -seed=$(or $(SEED),0)
 
-# REQUIRE=short requires less; it can also name steps and faults, with commas.
-life: $(if $(KCTL),,build) ## run the soak test with injected faults for at least TIME; SEED=n repeats a scenario, KCTL=path tests that binary
-	@$(LIFE) -run TestLife -time=$(TIME) -require='$(REQUIRE)'
+# REQUIRE=short requires fewer steps and faults. It can also list their names, separated by commas.
+soak: $(if $(KCTL),,build) ## run the soak test with injected faults for at least TIME; SEED=n repeats a scenario, KCTL=path tests that binary
+	@$(SOAK) -run TestSoak -time=$(TIME) -require='$(REQUIRE)'
 
 test-upgrade: build ## upgrade two secured clusters from the previous release under load, and roll them back
-	@$(LIFE) -run TestLife -require='upgrade,the applications finish'
+	@$(SOAK) -run TestSoak -require='upgrade,the applications finish'
 
-wronglife: build ## check that the soak test detects each deliberately faulty variant of kctl; RUN=Wrong/always selects variants
-	@$(LIFE) -run '$(or $(RUN),TestWrong)' -parallel 2 -wrong
+soak-mutants: build ## check that the soak test detects each deliberately faulty variant of kctl; RUN=Mutants/always selects variants
+	@$(SOAK) -run '$(or $(RUN),TestMutantsViolateInvariants)' -parallel 2 -mutants
 
 # The brokers' logs of the last run stay in build/zones. FLAGS=-brokers=9 runs fewer clusters at once.
 zones: $(if $(KCTL),,build) ## inject faults across three availability zones; RUN=Karst/nine/mtu selects cases, KCTL=path tests that binary
@@ -219,32 +237,37 @@ zones: $(if $(KCTL),,build) ## inject faults across three availability zones; RU
 	@KCTL=$(abspath $(or $(KCTL),bin/kctl)) go test -tags zones -count=1 -timeout 85m -v -run '$(RUN)' -parallel 64 \
 		-artifacts -outputdir $(CURDIR)/build/zones ./test/chaos/zones $(FLAGS)
 
-zonespage: ## run `make zones` with Kafka and client libraries too, and update docs/performance.md
+zones-page: ## run `make zones` with Kafka and client libraries too, and update docs/performance.md
 	@scripts/zones.sh $(MAKE) zones FLAGS='-page $(CURDIR)/docs/performance.md $(FLAGS)'
 
 ROUNDS ?= 3
 CHAOS ?= 40s
 
-chaos: netchaos ## kill, stop and restart broker processes for ROUNDS rounds
+chaos: network-chaos ## kill, stop and restart broker processes for ROUNDS rounds
 	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -v -timeout 60m ./test/chaos -args -rounds=$(ROUNDS)
 
-netchaos: build ## inject network partitions for the duration CHAOS; requires root, nft and ip
+network-chaos: build ## inject network partitions for the duration CHAOS; requires root, nft and ip
 	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -v -timeout 60m -tags ostest -run TestOS ./test/chaos -args -rounds=$(ROUNDS) -duration=$(CHAOS)
 
-clustertest: build ## test multi-process clusters with many rounds of kill -9, SIGSTOP, restarts and reassignments
+test-cluster: build ## test multi-process clusters with many rounds of kill -9, SIGSTOP, restarts and reassignments
 	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 60m -v -run 'TestOneCluster|TestKillOfEveryRole|TestStoppedBroker|TestRolling|TestClusterScript' ./test/e2e/process -args -rounds=20
+
+test-os: ## test full disks, failing syncs, file descriptor limits and system calls; requires root and strace
+	go test -count=1 -timeout 20m -tags ostest -run TestOS ./test/e2e/process
+
+##@ Load tests and benchmarks
 
 GROUPS ?= 200
 MEMBERS ?= 5
 STEADY ?= 60s
 
-groupload: build ## check that GROUPS groups of MEMBERS real clients on three brokers remain stable for STEADY
+group-load: build ## check that GROUPS groups of MEMBERS real clients on three brokers remain stable for STEADY
 	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 60m -v -run TestManyGroupsStayStable ./test/e2e/process -args -groups=$(GROUPS) -members=$(MEMBERS) -steady=$(STEADY)
 
-memoryload: build ## check that 1,000 slow and greedy clients, mixed and by kind, are served within 512 MiB and 100 ms; requires an idle machine
-	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 30m -v -run TestMemoryLimitHolds ./test/e2e/process -args -crowd=1000 -crowd-kinds -crowd-latency=100ms
+memory-load: build ## check that 1,000 slow and greedy clients, mixed and by kind, are served within 512 MiB and 100 ms; requires an idle machine
+	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 30m -v -run TestMemoryLimitHolds ./test/e2e/process -args -memory-clients=1000 -memory-each-kind -memory-latency=100ms
 
-consoleload: build ## measure console pages and idle CPU with 40,000 partitions and 10,000 groups on three brokers; requires an idle machine
+console-load: build ## measure console pages and idle CPU with 40,000 partitions and 10,000 groups on three brokers; requires an idle machine
 	KCTL="$(CURDIR)/bin/kctl" go test -tags consoleload -count=1 -timeout 30m -v -run TestConsoleOfALargeCluster ./test/e2e/process
 
 # It fails on a regression against the last release, or against EARLIER=path/to/kctl; EARLIER=none leaves that out.
@@ -254,19 +277,18 @@ compare: build ## benchmark Karst against Apache Kafka and update docs/performan
 		-earlier '$(if $(filter none,$(EARLIER)),none,$(abspath $(EARLIER)))' $(FLAGS)
 	$(if $(FLAGS),,go test -count=1 -v -run TestCutoverOfAThousandPartitions ./test/integration/mirror -args -timed)
 
-ostest: ## test full disks, failing syncs, file descriptor limits and system calls; requires root and strace
-	go test -count=1 -timeout 20m -tags ostest -run TestOS ./test/e2e/process
-
 bench: ## run the Go benchmarks
 	go test -run '^$$' -bench . -benchmem ./...
 
 # 99 brokers keep about 7 GB of heap in use, so the default GC target would need twice as much.
 # Their metadata logs are real files, so the run is faster with TMPDIR on a file system in memory.
-scale: ## the cost per broker with 12, 48 and 99 brokers (SIZES=12,24 picks others), and every BenchmarkScale
+scale: ## measure the cost per broker with 12, 48 and 99 brokers (SIZES=12,24 selects others), and run every BenchmarkScale
 	@GOMEMLIMIT=10GiB go test $(VIRTUAL_CLOCK) -timeout 85m -v ./test/bench/scale $(if $(SIZES),-brokers=$(SIZES)) $(FLAGS)
 	@go test -run '^$$' -bench '^BenchmarkScale' -benchmem -timeout 60m $(call with-tests-that,^func BenchmarkScale)
 
-interop: clients packagingtest
+##@ Clients and packaging
+
+interop: clients test-packaging ## run clients and test-packaging
 
 clients: build ## test clients in Go, C, Python, Node and Java, and run external test suites
 	@scripts/interop.sh
@@ -274,20 +296,22 @@ clients: build ## test clients in Go, C, Python, Node and Java, and run external
 apache: $(if $(KCTL),,build) ## run Apache Kafka's own integration tests; RUN=regexp selects tests, KCTL=path tests that binary
 	@scripts/apache.sh '$(value RUN)'
 
-packagingtest: ## test the images, the chart, the packages and the README's commands; requires root on Debian
+test-packaging: ## test the images, the chart, the packages and the README's commands; requires root on Debian
 	@scripts/packaging.sh
 
-systemdtest: build ## test the Linux package under systemd; requires root on Debian
+test-systemd: build ## test the Linux package under systemd; requires root on Debian
 	@scripts/systemd.sh
 
-kubernetestest: build ## test the Helm chart on single-node Kubernetes; requires root on Debian
+test-kubernetes: build ## test the Helm chart on single-node Kubernetes; requires root on Debian
 	@scripts/kubernetes.sh
 
-dockertest: build ## test the Compose file, the images and Testcontainers on Docker; requires root on Debian
+test-docker: build ## test the Compose file, the images and Testcontainers on Docker; requires root on Debian
 	@scripts/docker.sh
+
+##@ Maintenance
 
 generate: ## regenerate the protobuf code; requires protoc on PATH
 	go generate ./...
 
-clean:
+clean: ## delete bin, build and dist
 	rm -rf bin build dist

@@ -1,16 +1,16 @@
 #!/bin/bash
 # Runs Apache Kafka's own integration tests with `kctl serve` in place of Kafka's brokers, in a
 # network namespace of their own. Installs Java, and the tests' jars from Maven Central.
-#   scripts/apache.sh [REGEXP]    picks tests by Class.method
+#   scripts/apache.sh [REGEXP]    selects tests by Class.method
 #   KCTL=path       the binary to test (default bin/kctl)
 #   PEER=kafka      tests Kafka's own brokers instead
 #   OUT=dir         has `results` and the logs of failures. A run with the same OUT continues.
 #                   Without it, each run begins anew in BUILD/last.
-#   RETRY=1         also repeats the picked tests that have failed in OUT; RETRY=all repeats all picked
+#   RETRY=1         also repeats the selected tests that have failed in OUT; RETRY=all repeats all selected
 #   UPDATE=1        writes the counts of a whole run into docs/compatibility.md. Otherwise, a whole
-#                   run fails if fewer tests pass than that page says.
+#                   run fails if fewer tests pass than that page states.
 #   VERSIONS=4.4.0  runs only the classes of these versions of Kafka
-#   CLASSES=file, SKIPS=file    replace the lists in test/apache; SKIPS=/dev/null leaves nothing out
+#   CLASSES=file, SKIPS=file    replace the lists in test/apache; SKIPS=/dev/null skips nothing
 #   JOBS=4          how many tests run at once
 #   BUILD=dir       where the jars are kept (default build/apache)
 set -eu -o pipefail
@@ -42,10 +42,10 @@ work=$(mktemp -d)
 jvm=
 trap '[ -z "$jvm" ] || { kill "$jvm" && wait "$jvm"; } || true; rm -rf "$work"' EXIT
 # Most of the code runs only a few times, so the optimizing compiler would just take the brokers' CPU.
-frugal=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UseDynamicNumberOfCompilerThreads)
+jvm_flags=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UseDynamicNumberOfCompilerThreads)
 
-# forget OUTCOMES moves the picked methods with such a result from `results` to `earlier`.
-forget() {
+# reset_results OUTCOMES moves the selected methods with such a result from `results` to `earlier`.
+reset_results() {
   awk -F'[ :/]' -v outcomes="$1" '$1 ~ outcomes { print $2 }' "$OUT/results" |
     { grep -P -- "$filter" || true; } >"$work/again"
   awk -F'[ :/]' -v earlier="$OUT/earlier" '
@@ -58,12 +58,12 @@ forget() {
 # prepare VERSION downloads the jars, compiles the adapter and patches Kafka's classes. It sets classpath.
 prepare() {
   local libs=$BUILD/$1/libs built
-  need_jars "$libs" "../apache/pom-$1.xml"
+  need_jars "$libs" "test/apache/pom-$1.xml"
   built=$BUILD/$1/$PEER-$(cat test/apache/adapter/*.java "test/apache/pom-$1.xml" | cksum | cut -d' ' -f1)
   classpath=$built/patched:$built/classes:$libs/*
   [ ! -e "$built/.complete" ] || return 0
-  javac "${frugal[@]/#/-J}" -proc:none -nowarn -cp "$libs/*" -d "$built/classes" test/apache/adapter/*.java
-  java "${frugal[@]}" -cp "$built/classes:$libs/*" adapter.Patch "$PEER" "$built/patched"
+  javac "${jvm_flags[@]/#/-J}" -proc:none -nowarn -cp "$libs/*" -d "$built/classes" test/apache/adapter/*.java
+  java "${jvm_flags[@]}" -cp "$built/classes:$libs/*" adapter.Patch "$PEER" "$built/patched"
   touch "$built/.complete"
 }
 
@@ -72,7 +72,7 @@ run() {
   local namespaces=(--net --mount)
   [ "$(id -u)" = 0 ] || namespaces+=(--map-root-user)
   unshare "${namespaces[@]}" sh -ec 'ip link set lo up; mount -t tmpfs tmpfs "$0"; cd "$0"; exec "$@"' "$work" \
-    java "${frugal[@]}" -Xms512m -Xmx2g -XX:ReservedCodeCacheSize=160m -ea -Djava.io.tmpdir="$work" \
+    java "${jvm_flags[@]}" -Xms512m -Xmx2g -XX:ReservedCodeCacheSize=160m -ea -Djava.io.tmpdir="$work" \
     -Dlog4j2.configurationFile="$PWD/test/apache/log4j2.properties" \
     -cp "$classpath" adapter.Runner "$1" "$CLASSES" "$SKIPS" "$filter" 2>>"$OUT/jvm.log" &
   jvm=$!
@@ -91,7 +91,7 @@ compare_with_page() {
   passed=$(published PASS)
   tolerated=$(published TOLERATED)
   if (($(count PASS) < passed || $(count PASS) + $(count TOLERATED) < passed + tolerated)); then
-    echo "FAIL: $page says that $passed tests pass, and $tolerated more by a tolerance"
+    echo "FAIL: $page states that $passed tests pass, and $tolerated more by a tolerance"
     exit 1
   fi
 }
@@ -104,8 +104,8 @@ update_page() {
 
 case ${RETRY:-} in
 '') ;;
-all) forget . ;;
-*) forget '^FAIL$' ;;
+all) reset_results . ;;
+*) reset_results '^FAIL$' ;;
 esac
 echo "results and logs: $OUT"
 for version in $VERSIONS; do

@@ -15,7 +15,7 @@ need_packages postgresql # for its programs; the test starts a server of its own
 
 need_page_jars "$BUILD" docs/cdc.md
 for program in streams flink; do
-  need_jars "$BUILD/$program" "../process/testdata/$program/pom.xml"
+  need_jars "$BUILD/$program" "test/e2e/process/testdata/$program/pom.xml"
   javac -proc:none -cp "$BUILD/$program/*" -d "$BUILD/$program" "test/e2e/process/testdata/$program"/*.java
 done
 

@@ -29,8 +29,8 @@ for n in 1 2 3; do
 	eval "pid$n=$!"
 done
 
-# fell names a broker that has ended, and why.
-fell() {
+# report_exit prints which broker has exited and why, and fails if all are running.
+report_exit() {
 	for n in 1 2 3; do
 		eval "pid=\$pid$n"
 		kill -0 "$pid" 2>/dev/null && continue
@@ -44,14 +44,14 @@ fell() {
 all=$host:$(client 1),$host:$(client 2),$host:$(client 3)
 deadline=$(($(date +%s) + ${PATIENCE:-60}))
 until "$kctl" cluster health --wait --brokers 3 --timeout 2s -b "$all" --profile - >/dev/null 2>&1; do
-	! fell || exit 1
+	! report_exit || exit 1
 	if [ "$(date +%s)" -ge $deadline ]; then
 		echo "the cluster did not form; the brokers' logs are $dir/*.log" >&2
 		"$kctl" cluster health -b "$all" --profile - >&2 || true
 		exit 1
 	fi
 done
-! fell || exit 1
+! report_exit || exit 1
 cat <<END
 three brokers run: $all
   console   http://$host:$(http 1)/

@@ -11,10 +11,10 @@ coverage="$(go list -m)/...=-dwarf=false -d=libfuzzer"
 out=$(mktemp)
 trap 'rm -f "$out"' EXIT
 
-# A finding names the input that it wrote down. The fuzzing engine also fails with nothing but
-# "context deadline exceeded" when the time ends while a worker is being asked for its last result
-# (golang/go#48591). That says nothing of the target, so the look is taken again, twice at most.
-look() {
+# A real failure names the input that caused it. The fuzzing engine also fails with only "context
+# deadline exceeded" if the time expires while it waits for a worker's last result (golang/go#48591).
+# That is not a failure of the target, so the run is retried, at most twice.
+fuzz() {
   for _ in 1 2 3; do
     (cd "$dir" && "$binary" -test.run '^$' -test.fuzz "^$1\$" -test.fuzztime "$time" -test.fuzzminimizetime 5x \
       -test.parallel 2 -test.fuzzcachedir "$corpus/$dir") >"$out" 2>&1 </dev/null && return 0
@@ -29,7 +29,7 @@ for dir in $(grep -rlE '^func Fuzz' --include='*_test.go' --exclude-dir=build . 
   go test -c -gcflags "$coverage" -o "$binary" "$dir" # links nothing if the file is up to date
   [ "$time" != --prepare ] || continue
   for target in $(grep -hoE '^func Fuzz\w+' "$dir"/*_test.go | cut -c6- | sort -u); do
-    look "$target" || { echo "$dir $target failed:"; cat "$out"; exit 1; }
+    fuzz "$target" || { echo "$dir $target failed:"; cat "$out"; exit 1; }
     echo "$dir $target $(grep '^fuzz: ' "$out" | tail -n 1)"
   done
 done

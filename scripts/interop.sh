@@ -1,9 +1,9 @@
 #!/bin/bash
-# Runs clients in Go, C, Python, Node and Java against a broker process, then other people's test suites where they are
-# at hand. Installs what it needs with the ordinary package clients: Debian's packages, PyPI, npm, Maven, Go modules,
+# Runs clients in Go, C, Python, Node and Java against a broker process, then any external test
+# suites. Installs what it needs with the ordinary package clients: Debian's packages, PyPI, npm, Maven, Go modules,
 # conda-forge.
 #   scripts/interop.sh [regexp of test names]
-#   SUITES=dir     the suites; without it they are left out
+#   SUITES=dir     the suites; without it they are skipped
 #   BUILD=dir      where the clients are kept (default test/interop/build)
 set -eu
 cd "$(dirname "$0")/.."
@@ -96,6 +96,6 @@ if [ -z "${SUITES:-}" ]; then
   exit $status
 fi
 scripts/suites.sh "$SUITES"
-# The tests of internal/schema/formats have the verdicts of the checks named grid, without the 5,650 calls.
+# The tests of internal/schema/formats cover the expected results of the checks named grid, without the 5,650 calls.
 ONLY='^(?!grid)' SECURITY=off REPLICAS=3 scripts/suites.sh "$SUITES" schema-registry.sh
 exit $status

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Checks on Linux what Karst meets on other people's laptops. Needs root on Debian, and installs
+# Simulates on Linux the conditions of developers' laptops. Needs root on Debian, and installs
 # what is missing.
 #   scripts/laptop.sh [CHECK...]
 #   newcomer   `make run` and `make test` under the conditions of a Mac: in a copy without history,
@@ -21,7 +21,7 @@ nonlinux_overlay() (
   cd "$1"
   mkdir "$2"
   # The counterparts of these files need system calls of macOS, so the Linux ones stay.
-  local kept='^(storage/system|storage/dirstate/boot|internal/util/deadpeer/vanish)_' file
+  local kept='^(storage/system|storage/dirstate/boot|internal/util/deadpeer/deadpeer)_' file
   local mentions='(//go:build .*|runtime\.GOOS [!=]= ")linux'
   sources() { find . -name '*.go' "$@" | cut -c 3- | grep -Ev "$kept"; }
   {

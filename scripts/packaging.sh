@@ -1,7 +1,7 @@
 #!/bin/bash
 # Tests the images, the chart, the packages and the README's commands. Needs root on Debian, and installs what is missing.
 #   scripts/packaging.sh [regexp of test names]
-#   INPUTS=dir            other people's files, named as in packaging/testdata
+#   INPUTS=dir            external files, named as in packaging/testdata
 #   TEST_PLATFORMS=list   what `make dist` builds in the test (default: each operating system once, and 32-bit Linux)
 set -eu
 cd "$(dirname "$0")/.."

@@ -1,9 +1,9 @@
 #!/bin/bash
-# Starts a broker, or three as one cluster, and runs other people's test suites against it:
+# Starts a broker, or three as one cluster, and runs external test suites against it:
 #   [REPLICAS=3] [SECURITY=off] [ONLY=regexp of check names] scripts/suites.sh DIR [SUITE...]
 # Unless SECURITY=off, the brokers have an authorizer, SASL listeners and the users that the suites expect.
-# A check that fails must stand in test/interop/open-checks.txt, with the capability that it waits for; everything else that
-# fails, fails the run.
+# A check that fails must be listed in test/interop/open-checks.txt, with the missing capability.
+# Any other failure fails the run.
 set -u
 cd "$(dirname "$0")/.."
 SUITES=$(cd "$1" && pwd); shift

@@ -86,12 +86,12 @@ need_seaweed() {
   export WEED
 }
 
-# need_jars DIR POM downloads the libraries that a file names, given its path from test/bench/compare.
+# need_jars DIR POM downloads the libraries that a pom file lists.
 need_jars() {
   need_java
-  [ "$1/.complete" -nt "test/bench/compare/$2" ] && return
+  [ "$1/.complete" -nt "$2" ] && return
   rm -rf "$1"
-  mvn -q -B -f "test/bench/compare/$2" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$1"
+  mvn -q -B -f "$2" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$1"
   touch "$1/.complete"
 }
 
@@ -105,7 +105,7 @@ from_page() {
 # need_page_jars DIR PAGE downloads the libraries of the pom that a page prints into DIR/lib.
 need_page_jars() {
   from_page "$1/pom.xml" "$2" '/^<project>/,/^<\/project>/'
-  need_jars "$1/lib" "$(realpath --relative-to=test/bench/compare "$1/pom.xml")"
+  need_jars "$1/lib" "$1/pom.xml"
 }
 
 need_release_tools() {

@@ -7,7 +7,7 @@ BUILD=$(mkdir -p "${BUILD:-build/compare}" && cd "${BUILD:-build/compare}" && pw
 
 . scripts/tools.sh
 export KAFKA_JARS=$BUILD/kafka PYTHON=$BUILD/venv/bin/python
-need_jars "$KAFKA_JARS" kafka/pom.xml
+need_jars "$KAFKA_JARS" test/bench/compare/kafka/pom.xml
 need_python
 [ -x "$BUILD/venv/bin/pip" ] || python3 -m venv "$BUILD/venv"
 "$BUILD/venv/bin/pip" install -q --disable-pip-version-check confluent-kafka==2.16.2

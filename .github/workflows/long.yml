@@ -11,8 +11,8 @@ jobs:
       fail-fast: false
       matrix:
         part:
-          [faults, power, releases, race, stories, sim, queue, mutants, fuzz, packaging, systemd, kubernetes, docker,
-           life, wronglife, zones, kafka, apache, iceberg, cdc, laptop, nonlinux]
+          [faults, power-loss, releases, race, scenarios, sim, queue, mutants, fuzz, packaging, systemd, kubernetes,
+           docker, soak, soak-mutants, zones, kafka, apache, iceberg, cdc, laptop, nonlinux]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # .ci/long installs Debian's packages, and needs root for network namespaces and loop devices.

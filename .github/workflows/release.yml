@@ -1,4 +1,4 @@
-# A tag such as v0.9.0 makes a draft release and pushes the images. CONTRIBUTING.md has the steps.
+# A tag such as v0.9.0 makes a draft release and pushes the images. docs/development.md has the steps.
 name: release
 on:
   push:

@@ -15,9 +15,9 @@ const fakeProgram = `#!/bin/sh
 line="${0##*/} $*"
 case $line in "go env"* | "go list"*) exit ;; esac
 echo "$line" >>"$CALLS"
-if [ "$1" = life ]; then
-  rm -rf build/life && mkdir -p build/life
-  [ "$(grep -c 'make life' "$CALLS")" -gt "${STARVED:-0}" ] || { touch build/life/starved; exit 1; }
+if [ "$1" = soak ]; then
+  rm -rf build/soak && mkdir -p build/soak
+  [ "$(grep -c 'make soak' "$CALLS")" -gt "${STARVED:-0}" ] || { touch build/soak/starved; exit 1; }
 fi
 if echo "$line" | grep -qE "${FAIL:-^$}"; then echo "--- FAIL: TestOf $line"; exit 1; fi
 `
@@ -82,7 +82,7 @@ func TestChecksContinueAfterFailures(t *testing.T) {
 
 func TestCheckSummaryListsFailuresAndRerunCommand(t *testing.T) {
 	for _, c := range []struct{ script, fail string }{
-		{"run", "."}, {"run", "make lint"}, {"run", "make ostest"}, {"long", "."},
+		{"run", "."}, {"run", "make lint"}, {"run", "make test-os"}, {"long", "."},
 	} {
 		r := runChecks(t, "FAIL='"+c.fail+"' bash .ci/"+c.script)
 		_, summary, _ := strings.Cut(r.output, "seconds in all")
@@ -113,9 +113,9 @@ func TestUnknownStepRunsNothing(t *testing.T) {
 
 func TestOnlyAStarvedSoakRunIsRetriedAndOnlyOnce(t *testing.T) {
 	for env, want := range map[string]struct{ soakRuns, status int }{
-		"STARVED=0": {1, 0}, "STARVED=1": {2, 0}, "STARVED=2": {2, 1}, "FAIL=life": {1, 1},
+		"STARVED=0": {1, 0}, "STARVED=1": {2, 0}, "STARVED=2": {2, 1}, "FAIL=soak": {1, 1},
 	} {
-		if r := runChecks(t, env+" bash .ci/run life"); len(r.calls) != want.soakRuns || r.status != want.status {
+		if r := runChecks(t, env+" bash .ci/run soak"); len(r.calls) != want.soakRuns || r.status != want.status {
 			t.Errorf("%s: want %+v, got %+v", env, want, r)
 		}
 	}

@@ -24,7 +24,7 @@ import (
 var (
 	first  = flag.Uint64("first", 1, "the first seed")
 	months = flag.Uint64("months", 1, "how many ordinary months")
-	faults = flag.Uint64("faults", 1, "how many stories with faults")
+	faults = flag.Uint64("faults", 1, "how many fault scenarios")
 	logs   = flag.Bool("logs", false, "show the brokers' logs")
 )
 

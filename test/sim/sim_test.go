@@ -18,7 +18,7 @@ var (
 	seeds = flag.Int("seeds", 40, "how many seeds to run")
 	first = flag.Uint64("first", 1, "the first seed")
 	more  = flag.Int("more", 1, "how many times as many worlds each scenario runs")
-	one   = flag.Uint64("seed", 0, "run this seed alone and tell what happens")
+	one   = flag.Uint64("seed", 0, "run only this seed, and print a trace")
 )
 
 // regressions are seeds that once found a bug in the product or in the simulator.

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-var traceZones = flag.Bool("tell", false, "tell what happens in the worlds with zones")
+var traceZones = flag.Bool("trace-zones", false, "print a trace of the simulations with zones")
 
 // zones is a world that has only the faults that its test injects, and whose progress is checked
 // during those faults. replica.lag.time.max.ms has its default, so it is too long to resolve any of

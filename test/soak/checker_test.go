@@ -236,7 +236,7 @@ func (w *world) checkLiveView(c invariant, v siteView, since time.Time) {
 				continue
 			}
 			if sent.tombstone && sent.Value == newest[sent.key] {
-				w.countEvent("a tombstone goes", sent.Value)
+				w.countEvent("a tombstone is deleted", sent.Value)
 			} else {
 				w.countEvent("compaction", sent.Value)
 			}

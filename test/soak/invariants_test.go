@@ -13,13 +13,13 @@ type invariant string
 
 const (
 	invDurability     invariant = "1: records, jobs, offsets, transactions, schemas, permissions and settings are as acknowledged"
-	invAccurateStatus invariant = "2: what a command calls done, caught up or good is so"
+	invAccurateStatus invariant = "2: a status of done, caught up or good is accurate"
 	invUsability      invariant = "3: a healthy cluster lets a new client write, read, commit and transact"
-	invAlarms         invariant = "4: an alarm names each long fault, none remains after healing, and none tells of a false loss"
-	invRecovery       invariant = "5: the cluster becomes healthy by itself or by its own advice, and commands then succeed"
-	invBoundedGrowth  invariant = "6: what has expired or was replaced goes, and nothing grows with age"
+	invAlarms         invariant = "4: each lasting fault fires an alert, none remains after recovery, and none falsely reports a loss"
+	invRecovery       invariant = "5: the cluster becomes healthy automatically or through its recommended fixes, and commands then succeed"
+	invBoundedGrowth  invariant = "6: expired and replaced data is deleted, and nothing grows indefinitely"
 	invAvailability   invariant = "7: a fault within one zone, or between two, stalls writers only for seconds"
-	invNotifications  invariant = "8: a person is told once of a refused client and of the end, and never of routine work"
+	invNotifications  invariant = "8: a rejected client fires one notification, which resolves, and routine work fires none"
 )
 
 var invariants = []invariant{invDurability, invAccurateStatus, invUsability, invAlarms, invRecovery, invBoundedGrowth, invAvailability, invNotifications}
@@ -56,7 +56,7 @@ func (w *world) logCommand(s *site, a commandResult) {
 
 func (w *world) logDetail(text string) {
 	if w.file == nil {
-		file, err := os.Create(w.t.ArtifactDir() + "/story.txt")
+		file, err := os.Create(w.t.ArtifactDir() + "/timeline.txt")
 		w.must(err)
 		w.file, w.reported = file, map[string]bool{}
 		w.t.Cleanup(func() { _ = file.Close() })
@@ -71,14 +71,14 @@ var digits = regexp.MustCompile(`\d+`)
 // that begin with the same text apart from numbers, it keeps only the first.
 func (w *world) reportViolations(c invariant, where string, problems ...string) {
 	for _, text := range problems {
-		w.logDetail("FALSE " + text)
+		w.logDetail("VIOLATION " + text)
 		kind := fmt.Sprintf("%.60s", digits.ReplaceAllString(text, ""))
 		if w.reported[kind] || w.stoppedEarly() {
 			continue
 		}
 		w.reported[kind] = true
 		w.violations = append(w.violations, violation{c, where + ": " + text})
-		w.t.Logf("seed %d, after %s:\n%s\nFALSE is claim %s\n  %s: %s", w.seed, w.elapsed(),
+		w.t.Logf("seed %d, after %s:\n%s\nVIOLATION of invariant %s\n  %s: %s", w.seed, w.elapsed(),
 			strings.Join(w.timeline[max(0, len(w.timeline)-timelineLines):], "\n"), c, where, text)
 	}
 }

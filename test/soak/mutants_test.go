@@ -15,10 +15,10 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-var withMutants = flag.Bool("wrong", false, "also live with the binaries that are wrong on purpose")
+var withMutants = flag.Bool("mutants", false, "also run the soak test with deliberately faulty binaries")
 
 // mutants are the deliberately faulty binaries. Each gets a run with only the requirements that
-// expose its fault, and a full run includes all of those. The names come from testdata/wrong.sh,
+// expose its fault, and a full run includes all of those. The names come from testdata/mutant.sh,
 // and those with the prefix "mutant-" from test/mutants/patches.
 var mutants = []struct {
 	name      string
@@ -27,9 +27,9 @@ var mutants = []struct {
 	text      string // the run continues until a violation contains it
 }{
 	{"trims-another-topic-too", invDurability, "trim,drain a broker", ""},
-	{"mutant-own-default-in-force", invDurability, "a broker lacks its settings", ""},
+	{"mutant-own-default-in-force", invDurability, "a broker loses its settings", ""},
 	// The standby may show this fault first, which violates another invariant.
-	{"mutant-stable-offset-ignores-txns", invDurability, "compaction,a tombstone goes,a backup goes", "main: "},
+	{"mutant-stable-offset-ignores-txns", invDurability, "compaction,a tombstone is deleted,a backup is deleted", "main: "},
 	{"grants-too-much", invDurability, "grant", "nobody has granted"},
 	{"mutant-retry-stored-again", invDurability, "grant", "duplicate"},
 	{"mutant-fsync-ignored", invDurability, "the site loses power", ", acknowledged at"},
@@ -49,7 +49,7 @@ var mutants = []struct {
 	{"ignores-acl-delete", invAccurateStatus, "revoke", ""},
 	{"ignores-group-delete", invAccurateStatus, "delete a group", ""},
 	{"ignores-broker-drain", invAccurateStatus, "drain a broker", ""},
-	{"ignores-cluster-rotate", invAccurateStatus, "rotate the authority", ""},
+	{"ignores-cluster-rotate", invAccurateStatus, "rotate the CA", ""},
 
 	{"always-healthy", invUsability, "two zones are lost", ""},
 
@@ -58,7 +58,7 @@ var mutants = []struct {
 
 	{"starts-only-once", invRecovery, "restart", ""},
 	{"mutant-sync-skipped", invRecovery, "the site loses power", ""}, // no broker can read its own files
-	{"lacks-broker-drain", invRecovery, "drain a broker", ""},
+	{"has-no-broker-drain", invRecovery, "drain a broker", ""},
 
 	{"never-compacts", invBoundedGrowth, "compaction", ""},
 	{"mutant-retention-never-runs", invBoundedGrowth, "retention", ""},
@@ -67,7 +67,7 @@ var mutants = []struct {
 	{"keeps-impaired-leaders", invAvailability, "a port is closed", ""},
 
 	{"never-notifies", invNotifications, rejectionReportedStep, ""},
-	{"notifies-at-once", invNotifications, "restart,the largest zone is lost", ""},
+	{"notifies-immediately", invNotifications, "restart,the largest zone is lost", ""},
 }
 
 func TestEachInvariantHasAMutant(t *testing.T) {
@@ -79,14 +79,14 @@ func TestEachInvariantHasAMutant(t *testing.T) {
 		}
 	}
 	if len(uncovered) > 0 {
-		t.Errorf("no wrong binary is aimed at %q", uncovered)
+		t.Errorf("no mutant violates %q", uncovered)
 	}
 }
 
 func requireMutantsFlag(t *testing.T) {
 	testkit.Slow(t)
 	if !*withMutants {
-		t.Skip("slow: `make wronglife` runs it")
+		t.Skip("slow: `make soak-mutants` runs it")
 	}
 	if !network.InHub() {
 		testkit.SkipOrFail(t, "this test needs root")
@@ -101,10 +101,10 @@ func requireViolation(t *testing.T, binary, requires string, c invariant, text s
 	l.stopsAt = matches
 	l.run(t, *seed)
 	if l.inconclusive != "" {
-		t.Fatalf("NOT JUDGED, because the machine has starved the test: %s", l.inconclusive)
+		t.Fatalf("INCONCLUSIVE, because the test was starved of CPU time: %s", l.inconclusive)
 	}
 	if i := slices.IndexFunc(l.violations, matches); i < 0 || l.violations[i].invariant != c {
-		t.Fatalf("the life does not refute claim %s, but finds %q", c, l.violations)
+		t.Fatalf("want a violation of invariant %s, got %q", c, l.violations)
 	}
 }
 
@@ -125,7 +125,7 @@ func TestMutantsViolateInvariants(t *testing.T) {
 	build.Dir = "../.."
 	built := sync.OnceValues(build.CombinedOutput)
 	for _, b := range mutants {
-		link("testdata/wrong.sh", b.name)
+		link("testdata/mutant.sh", b.name)
 		mutant, isMutant := strings.CutPrefix(b.name, "mutant-")
 		if isMutant {
 			build.Args = append(build.Args, mutant)

@@ -69,19 +69,19 @@ func procedures() []step {
 		{name: "remove a broker", when: hasBrokers(len(mainRacks) + 1), perform: (*world).removeBroker},
 		{name: "drain a broker", size: short, when: atMain, perform: (*world).drainBroker},
 		{name: "hand over leaderships", size: short, when: atMain, perform: (*world).handOver, withoutFaults: true},
-		{name: "rotate the authority", perform: (*world).rotateCA},
+		{name: "rotate the CA", perform: (*world).rotateCA},
 		{name: "rotate the gossip key", perform: (*world).rotateGossipKey},
 		{name: "fill the metadata log", perform: (*world).fillMetadataLog},
 		{name: "churn clients", perform: (*world).churnClients, withoutFaults: true},
 		{name: "create a topic again", perform: (*world).recreateTopic},
 
 		{name: "restore a deleted topic", when: atMain, perform: (*world).restoreDeleted},
-		{name: "restore a topic beside itself", when: atMain, perform: (*world).restoreUnderNewName},
+		{name: "restore a topic under a new name", when: atMain, perform: (*world).restoreUnderNewName},
 		{name: "restore a new backup", size: short, when: atMain, perform: (*world).drillNewBackup},
 		{name: "restore a good backup after a loss", when: atMain, perform: (*world).loseObjects, withoutFaults: true},
 
 		{name: "a disk comes back empty", when: atMain, perform: (*world).loseDisk, withoutFaults: true},
-		{name: "a broker lacks its settings", when: atMain, perform: (*world).replaceWithDefaultRetention, withoutFaults: true},
+		{name: "a broker loses its settings", when: atMain, perform: (*world).replaceWithDefaultRetention, withoutFaults: true},
 		{name: "a disk comes back older", when: atMain, perform: (*world).rollBackDisk, withoutFaults: true},
 		{name: "maintenance ends with an older disk", when: atMain, perform: (*world).restartSiteWithOlderDisk, withoutFaults: true},
 		{name: "the site loses power", when: atMain, perform: (*world).loseSitePower, withoutFaults: true, needsRoot: true},
@@ -113,17 +113,17 @@ var upgrade = step{name: "upgrade", perform: (*world).upgrade}
 // finalSteps end a run, in this order.
 func finalSteps() []step {
 	return []step{
-		{name: "all alarms end", size: short, perform: (*world).awaitNoAlarms},
+		{name: "all alerts resolve", size: short, perform: (*world).awaitNoAlarms},
 		{name: rejectionReportedStep, size: short, perform: (*world).awaitRejectionResolved},
 		{name: "the applications finish", size: short, perform: (*world).drainApps},
-		{name: "little is left", perform: (*world).checkGrowth},
+		{name: "growth is bounded", perform: (*world).checkGrowth},
 	}
 }
 
 // periodicEvents are the results of the brokers' time-based background work.
 var periodicEvents = map[string]runSize{
 	"a segment rolls": short, "retention": short, "compaction": short, "an upload": short, "a backup": short,
-	"a tombstone goes": short, "a backup goes": full, "garbage collection deletes an object": full,
+	"a tombstone is deleted": short, "a backup is deleted": full, "garbage collection deletes an object": full,
 	"a snapshot of Raft": full, "a copy follows a trim": full, "an offset expires": full, "a token expires": full,
 	"a producer expires": full, "a transactional id expires": full,
 }
@@ -182,7 +182,7 @@ func newPlan(requirements string) (*plan, error) {
 	}
 	for _, name := range named {
 		if !slices.Contains(known, name) {
-			return nil, fmt.Errorf("a life has no %q; test/soak/plan_test.go lists the names", name)
+			return nil, fmt.Errorf("the soak test has no step or fault %q; test/soak/plan_test.go lists the names", name)
 		}
 	}
 	return p, nil

@@ -85,7 +85,7 @@ func (w *world) countPeriodicEvents() {
 	}
 	for name := range w.backups {
 		if !present[name] {
-			w.countEvent("a backup goes", name)
+			w.countEvent("a backup is deleted", name)
 		}
 	}
 	w.backups = present

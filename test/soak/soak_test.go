@@ -16,8 +16,8 @@ import (
 )
 
 var (
-	seed     = flag.Uint64("seed", 1, "the seed of the life; 0 takes one from the clock")
-	duration = flag.Duration("time", 0, "for how long the operator takes steps, at the least")
+	seed     = flag.Uint64("seed", 1, "the seed of the run; 0 takes one from the clock")
+	duration = flag.Duration("time", 0, "the minimum time for which the operator performs steps")
 	required = flag.String("require", "short", `"full", "short", or the names of steps and faults, with commas`)
 )
 
@@ -61,15 +61,15 @@ func newSoakRun(t *testing.T, subject, requirements string, least time.Duration)
 func TestSoakWithUpgrades(t *testing.T) {
 	testkit.Slow(t)
 	l := newSoakRun(t, proc.Binary(t), *required, *duration)
-	t.Logf("seed %d; this life requires:%s", *seed, l.required)
+	t.Logf("seed %d; this run requires:%s", *seed, l.required)
 	began := time.Now()
 	l.run(t, *seed)
 	if missing := l.missing(); l.inconclusive == "" && len(missing) > 0 && l.machineWasSlow(began) {
 		l.inconclusive = "there was no time for" + missing.String()
 	}
-	t.Logf("seed %d has had:%s\nthe test itself has waited %s for the machine", *seed, l.tally, l.lost(began))
+	t.Logf("seed %d covered:%s\nthe test itself waited %s for CPU time", *seed, l.tally, l.lost(began))
 	for _, r := range l.violations {
-		t.Errorf("FALSE is claim %s\n  %s", r.invariant, r.text)
+		t.Errorf("VIOLATION of invariant %s\n  %s", r.invariant, r.text)
 	}
 	switch missing := l.missing(); {
 	case t.Failed():
@@ -78,7 +78,7 @@ func TestSoakWithUpgrades(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(t.ArtifactDir(), "starved"), nil, 0o600); err != nil {
 			t.Error(err)
 		}
-		t.Errorf("NOT JUDGED, because the machine has starved the test: %s", l.inconclusive)
+		t.Errorf("INCONCLUSIVE, because the test was starved of CPU time: %s", l.inconclusive)
 	case len(missing) > 0:
 		t.Errorf("INCOMPLETE, because these have not occurred:%s", missing)
 	case l.skippedForEnvironment() != "" && os.Getenv("KARST_NO_SKIP") == "1":

@@ -22,7 +22,7 @@ const (
 
 const beganEvent, endedEvent = "began", "ended"
 
-const unexplained = "nothing in the story explains "
+const unexplained = "nothing in the timeline explains "
 
 type message struct {
 	ID, Text, Event string
@@ -133,10 +133,10 @@ func TestWebhookMessagesNeedACauseAndAreSentOnce(t *testing.T) {
 		"a long fault":            {[]message{began(70, "a"), ended(300, "b")}, "", 0},
 		"it returns":              {[]message{began(70, "a"), ended(80, "b"), began(190, "c")}, "", 1},
 		"it gets worse":           {[]message{began(70, "a"), reported(90, "b", beganEvent, "critical")}, "", 1},
-		"too early":               {[]message{began(30, "a")}, "nothing in the story", 1},
-		"long after":              {[]message{began(300, "a")}, "nothing in the story", 1},
-		"a failover that heals":   {[]message{began(465, "a")}, "nothing in the story", 1},
-		"a cause of another kind": {[]message{began(700, "a")}, "nothing in the story", 1},
+		"too early":               {[]message{began(30, "a")}, "nothing in the timeline", 1},
+		"long after":              {[]message{began(300, "a")}, "nothing in the timeline", 1},
+		"a failover that heals":   {[]message{began(465, "a")}, "nothing in the timeline", 1},
+		"a cause of another kind": {[]message{began(700, "a")}, "nothing in the timeline", 1},
 		"a repeat after a crash":  {[]message{began(99, "a"), began(120, "a")}, "", 1},
 		"two repeats after one":   {[]message{began(99, "a"), began(120, "a"), began(150, "a")}, "is repeated", 1},
 		"a repeat before it":      {[]message{began(70, "a"), began(90, "a")}, "is repeated", 1},

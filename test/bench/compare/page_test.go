@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/test/internal/perfpage"
 )
 
-var pagePath = flag.String("page", "", "the performance page to write into; without it, figures are only logged")
+var pagePath = flag.String("page", "", "the performance page to write into; without it, results are only logged")
 
 // summarize writes the README's table, if there is a page. It is made from the page's rows, so that
 // it stays whole when only one table is measured again.

@@ -23,9 +23,9 @@ import (
 // These are the goals for tiering and backups that apply to Karst alone, without a baseline.
 
 var (
-	distantMiB    = flag.Int64("distant", 384, "MiB in a store that answers after 30 ms")
+	distantMiB    = flag.Int64("distant", 384, "MiB in a store that responds after 30 ms")
 	produceFor    = flag.Duration("produce", 4*time.Second, "each of six spans in which produce is timed")
-	cutPartitions = flag.Int("cut", 40_000, "partitions in a backup")
+	cutPartitions = flag.Int("backup-partitions", 40_000, "partitions in a backup")
 )
 
 func startWith(t *testing.T, settings ...string) (*proc.Cluster, *kgo.Client) {

@@ -17,7 +17,7 @@ import (
 )
 
 var (
-	cuts      = flag.Int("cuts", 0, "how often each cluster size loses power under load; also enables the longer upgrade tests")
+	cuts      = flag.Int("power-losses", 0, "how often each cluster size loses power under load; also enables the longer upgrade tests")
 	firstSeed = flag.Uint64("first", 1, "the seed of the first cluster that loses power")
 	settings  = flag.String("settings", "", "additional NAME=VALUE settings, separated by spaces, for the brokers that lose power")
 )

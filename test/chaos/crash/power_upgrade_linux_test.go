@@ -15,7 +15,7 @@ import (
 
 func skipWithoutCutsFlag(t *testing.T) {
 	if *cuts == 0 {
-		t.Skip("slow: `make blackouts` runs it")
+		t.Skip("slow: `make power-loss` runs it")
 	}
 }
 

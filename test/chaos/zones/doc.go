@@ -11,7 +11,7 @@
 // The measurements need an idle machine. Two cores can run about 18 brokers, and -brokers changes
 // that limit.
 //
-// The tests of Kafka and of client libraries need the programs that `make zonespage` installs. With
+// The tests of Kafka and of client libraries need the programs that `make zones-page` installs. With
 // -page, each case writes its own measurement into the performance page and leaves the others
 // unchanged, so the page can be measured in parts.
 package zones

@@ -41,7 +41,7 @@ type kafka struct {
 
 func needsJars(t *testing.T) {
 	if os.Getenv("KAFKA_JARS") == "" {
-		t.Skip("`make zonespage` runs it")
+		t.Skip("`make zones-page` runs it")
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/test/internal/perfpage"
 )
 
-var pagePath = flag.String("page", "", "the performance page to write into; without it, figures are only logged")
+var pagePath = flag.String("page", "", "the performance page to write into; without it, results are only logged")
 
 // The blocks of the page.
 const (

@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-var allMistakes = flag.Bool("all-slips", false, "whether TestCertificateRotationMistakes tries all its slips, and not only the first")
+var allMistakes = flag.Bool("all-mistakes", false, "whether TestCertificateRotationMistakes tries all mistakes, and not only the first")
 
 // rotationCluster is a cluster with TLS on every port, and a company CA with an intermediate.
 type rotationCluster struct {

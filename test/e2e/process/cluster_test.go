@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// rounds makes the cluster tests run longer; see make clustertest.
+// rounds makes the cluster tests run longer; see make test-cluster.
 var rounds = flag.Int("rounds", 0, "rounds of the tests that repeat something; 0: few")
 
 func repeats(few int) int {

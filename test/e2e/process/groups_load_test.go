@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// The full size is that of make groupload.
+// The full size is that of make group-load.
 var (
 	groupCount   = flag.Int("groups", 20, "groups of TestManyGroupsStayStable")
 	groupMembers = flag.Int("members", 10, "members of each of them")

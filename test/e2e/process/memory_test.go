@@ -27,15 +27,15 @@ import (
 )
 
 var (
-	memoryLoadSize    = flag.Int("crowd", 320, "slow and greedy clients of TestMemoryLimitHolds")
-	memoryLoadTime    = flag.Duration("crowd-time", 5*time.Second, "how long they go on")
-	memoryLoadLatency = flag.Duration("crowd-latency", 10*time.Second, "within which each small request must be answered")
-	memoryLoadKinds   = flag.Bool("crowd-kinds", false, "also run each kind of client alone")
-	memoryProbeAddr   = flag.String("crowd-probe", "", "set by TestMemoryLimitHolds for its own child: the address to send small requests to")
+	memoryLoadSize    = flag.Int("memory-clients", 320, "slow and greedy clients of TestMemoryLimitHolds")
+	memoryLoadTime    = flag.Duration("memory-time", 5*time.Second, "how long those clients run")
+	memoryLoadLatency = flag.Duration("memory-latency", 10*time.Second, "the maximum latency of a small request")
+	memoryLoadKinds   = flag.Bool("memory-each-kind", false, "also run each kind of client alone")
+	memoryProbeAddr   = flag.String("memory-probe", "", "set by TestMemoryLimitHolds for its own child: the address to send small requests to")
 )
 
 // With slow and greedy clients of every kind, the broker stays within karst.memory.limit, and still
-// responds to another client's small requests. `make memoryload` runs 1,000 of them with a latency
+// responds to another client's small requests. `make memory-load` runs 1,000 of them with a latency
 // bound of 100 ms.
 func TestMemoryLimitHolds(t *testing.T) {
 	testkit.Slow(t)
@@ -58,7 +58,7 @@ func runMemoryLoad(t *testing.T, kinds []string) {
 		"karst.memory.limit=512MiB", "log.retention.check.interval.ms=200", "log.segment.delete.delay.ms=0",
 		"offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1",
 	}})
-	ca := certstest.NewCA("crowd")
+	ca := certstest.NewCA("memory-clients")
 	pair := ca.Issue("broker")
 	b.AddSettings("ssl.keystore.location=" + certstest.File(t, pair.KeyPEM+pair.CertPEM))
 	host, _, _ := net.SplitHostPort(b.Addr)
@@ -101,7 +101,7 @@ func runMemoryLoad(t *testing.T, kinds []string) {
 // load clients.
 func startProbe(t *testing.T, addr string) (end func()) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestMemoryLimitHolds$", "-test.v",
-		"-crowd-probe="+addr, "-crowd-latency="+memoryLoadLatency.String())
+		"-memory-probe="+addr, "-memory-latency="+memoryLoadLatency.String())
 	stdin, stdout := certstest.Must(cmd.StdinPipe()), bufio.NewReader(certstest.Must(cmd.StdoutPipe()))
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)

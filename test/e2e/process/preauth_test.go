@@ -32,9 +32,9 @@ import (
 )
 
 var (
-	unauthenticatedCount = flag.Int("strangers", 5000, "connections of TestUnauthenticatedConnectionsOnEveryPortBlockNoClient")
-	authDeadline         = flag.Duration("strangers-login", time.Minute, "within which an honest client must log in")
-	reconnectDelay       = flag.Duration("strangers-pause", 3*time.Second, "after which a stranger that was closed dials again")
+	unauthenticatedCount = flag.Int("preauth-connections", 5000, "connections of TestUnauthenticatedConnectionsOnEveryPortBlockNoClient")
+	authDeadline         = flag.Duration("preauth-deadline", time.Minute, "the time within which a legitimate client must authenticate")
+	reconnectDelay       = flag.Duration("preauth-reconnect", 3*time.Second, "the delay before a closed connection is reopened")
 )
 
 // On each port, 5,000 connections that never authenticate are silent, slow or oversized, and
@@ -112,7 +112,7 @@ func startProtectedCluster(t *testing.T) (c *proc.Cluster, secure [2]string, tru
 			"--gossip-key", filepath.Join(dir, "gossip.key"), "--cluster-tls-ca", filepath.Join(dir, "ca.pem"),
 			"--cluster-tls-cert", filepath.Join(dir, "b.pem"), "--cluster-tls-key", filepath.Join(dir, "b.key"))
 	}
-	ca := certstest.NewCA("strangers")
+	ca := certstest.NewCA("preauth-connections")
 	pair, b := ca.Issue("broker"), c.Broker(1)
 	secure = [2]string{hosts[0].String() + ":19093", hosts[0].String() + ":19094"} // the address is its own
 	b.Listeners = "PLAINTEXT://" + b.Addr + ",SASL_PLAINTEXT://" + secure[0] + ",SASL_SSL://" + secure[1]

@@ -1,6 +1,6 @@
 // Package process tests behaviour that needs a whole broker: a process with its signals, file
 // descriptors, memory and data directory, or a clock that is changed while it runs. Tests that need
-// root or strace have the build tag ostest (make ostest).
+// root or strace have the build tag ostest (make test-os).
 package process
 
 import (

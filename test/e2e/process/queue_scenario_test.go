@@ -22,7 +22,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-var queueSeeds = flag.Int("queue-seeds", 2, "number of stories of a work queue; -run TestQueueScenario/^N$ repeats one")
+var queueSeeds = flag.Int("queue-seeds", 2, "number of work queue scenarios; -run TestQueueScenario/^N$ repeats one")
 
 // scenarioProgram exits with 0 after a signal, as many programs do, although its job is not done.
 const scenarioProgram = `trap 'exit 0' INT TERM; job=$(cat)

@@ -99,7 +99,7 @@ func TestNewReplicaGetsNoProducersThatItsLeaderEvicted(t *testing.T) {
 // producers are being evicted.
 func TestExactlyOnceDuringEviction(t *testing.T) {
 	if !*waitForIdle {
-		t.Skip("slow: `make crowd` runs it")
+		t.Skip("slow: `make txn-eviction` runs it")
 	}
 	const partitions = 100
 	s := &testCluster{T: t, Cluster: proc.NewCluster(t, 3, "karst.memory.limit=128MiB", "log.retention.check.interval.ms=5000")}

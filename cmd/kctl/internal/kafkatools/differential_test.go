@@ -139,7 +139,7 @@ func recordedResults(t *testing.T, spec *toolSpec) (results []toolResult) {
 		written = slices.DeleteFunc(written, func(l string) bool { return l == a.Line })
 	}
 	if len(written) > 0 {
-		t.Errorf("run scripts/referee.sh -update, since these lines are not recorded: %q", written)
+		t.Errorf("run scripts/kafka-parity.sh -update, since these lines are not recorded: %q", written)
 	}
 	return results
 }

@@ -1,12 +1,13 @@
 #!/bin/sh
-# A kctl that is wrong in the way that its own name says. The right one is `real` beside it.
+# A faulty kctl. The name under which it is invoked selects the fault. The correct binary is `real`,
+# in the same directory.
 name=${0##*/}
 real=${0%/*}/real
 case "$name $*" in
   "never-compacts serve "*) exec "$real" "$@" --set log.cleaner.enable=false ;;
   "keeps-impaired-leaders serve "*) exec "$real" "$@" --set karst.impaired.avoid.enable=false ;;
   "never-notifies serve "*) exec "$real" "$@" --set karst.notify.after.ms=3600000 ;;
-  "notifies-at-once serve "*) exec "$real" "$@" --set karst.notify.after.ms=0 --set karst.findings.interval.ms=1000 ;;
+  "notifies-immediately serve "*) exec "$real" "$@" --set karst.notify.after.ms=0 --set karst.findings.interval.ms=1000 ;;
   "starts-only-once serve "*) [ ! -e "$3" ] || exit 1 ;;
   "trims-another-topic-too topic trim "*) "$real" topic trim notes --before-offset 0:1 --yes ;;
   "grants-too-much acl create "*) "$real" acl create --allow guest --op read --group billing ;;
@@ -17,7 +18,7 @@ case "$name $*" in
   "always-caught-up mirror status "*" --wait "*) exit 0 ;;
   "always-equal mirror verify "*) exec echo '[]' ;;
   "calls-old-backup-new backup create "*) exec "$real" backup list -o json ;;
-  "lacks-$1-$2 "*) exec "$real" "$1" no-such-verb ;;
+  "has-no-$1-$2 "*) exec "$real" "$1" no-such-verb ;;
   "ignores-$1-$2 "*) exit 0 ;;
   mutant-*) export KARST_TEST_MUTANT="${name#mutant-}" && real=${0%/*}/mutants ;;
 esac
