@@ -370,7 +370,7 @@ func (w *world) useTokens() {
 	err := authenticate(w.token)
 	if errors.Is(err, kerr.SaslAuthenticationFailed) && !w.disturbed(asked.Add(-requestTimeout)) &&
 		time.Since(asked) < tokenLifetime {
-		w.reportViolations(invAccurateStatus, w.live.name, "a new delegation token is refused")
+		w.reportViolations(invAccurateStatus, w.live.name, "a new delegation token is rejected")
 	}
 }
 

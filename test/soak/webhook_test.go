@@ -28,7 +28,7 @@ import (
 const (
 	forbiddenTopic        = "payroll" // the guest may not write to it
 	rejectionPeriod       = 2 * time.Minute
-	rejectionReportedStep = "a refusal is told"
+	rejectionReportedStep = "a rejection is reported"
 	rejectedFinding       = "clients-refused"
 )
 
@@ -137,7 +137,7 @@ func (w *world) watchMessages() {
 func (w *world) updateCauses(s *site) {
 	h := s.webhook
 	h.updateCause("the applications' habits", true, func(f reportedFinding) bool { return h.expectedFindings[f] })
-	h.updateCause("the refused client", w.stopRejectedClient != nil, isRejection)
+	h.updateCause("the rejected client", w.stopRejectedClient != nil, isRejection)
 	h.updateCause("no consumers", s != w.live || w.redeployedApp == nil || w.redeployedApp.stop == nil, isDeployed)
 	h.updateCause("a fault", s.lost || slices.ContainsFunc(s.brokers, w.hasFault), anyFinding)
 	h.updateCause("a fault anywhere", w.fault != nil || w.live.lost, withPrefix("mirror-"))
@@ -248,7 +248,7 @@ func (w *world) watchRejections() {
 			checked = true
 		} else if s.webhook.messageIsDue() {
 			checked = true
-			w.reportTimeout(invNotifications, s.name, fmt.Errorf("no message names a client that is refused for %s", rejectionPeriod))
+			w.reportTimeout(invNotifications, s.name, fmt.Errorf("no message names a client that is rejected for %s", rejectionPeriod))
 		}
 	}
 	if checked {
@@ -264,14 +264,14 @@ func (w *world) awaitRejectionResolved() {
 	if w.other.lost {
 		w.recreateMirror()
 	}
-	err := w.retryFor(rejectionPeriod+recoveryTimeout, func() error { return errorUnless(w.stopRejectedClient == nil, "the guest is not refused") })
+	err := w.retryFor(rejectionPeriod+recoveryTimeout, func() error { return errorUnless(w.stopRejectedClient == nil, "the guest is not rejected") })
 	if err != nil {
 		w.reportTimeout(invNotifications, forbiddenTopic, err)
 	}
 	for _, s := range []*site{w.main, w.standby} {
 		err := w.retryFor(3*recoveryTimeout, func() error {
 			_, open := s.webhook.checkMessages()
-			return errorUnless(!slices.ContainsFunc(slices.Collect(maps.Values(open)), isRejection), "a refusal's end is not told")
+			return errorUnless(!slices.ContainsFunc(slices.Collect(maps.Values(open)), isRejection), "the end of a rejection is not reported")
 		})
 		if err != nil {
 			w.reportTimeout(invNotifications, s.name, err)

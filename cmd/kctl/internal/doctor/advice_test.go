@@ -95,7 +95,7 @@ func TestEveryFindingFixIsTestedOrExempt(t *testing.T) {
 	for _, id := range ids {
 		switch listed := noCommand[id] + notTried[id]; {
 		case followed[id] == "" && listed == "":
-			t.Errorf("no test calls FollowAdvice(%q); CONTRIBUTING.md says how to add a finding", id)
+			t.Errorf("no test calls ApplyDoctorFix(%q); docs/development.md explains how to add a finding", id)
 		case followed[id] != "" && listed != "":
 			t.Errorf("%s follows the advice of %s: take it out of the exceptions", followed[id], id)
 		}
@@ -143,7 +143,7 @@ func followedFindings(t *testing.T) map[string]string {
 		}
 		for n := range ast.Preorder(file) {
 			if call, ok := n.(*ast.CallExpr); ok && len(call.Args) > 0 {
-				if method, ok := call.Fun.(*ast.SelectorExpr); ok && strings.HasPrefix(method.Sel.Name, "FollowAdvice") {
+				if method, ok := call.Fun.(*ast.SelectorExpr); ok && strings.HasPrefix(method.Sel.Name, "ApplyDoctorFix") {
 					followed[stringOf(call.Args[0])] = name
 				}
 			}
