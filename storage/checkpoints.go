@@ -292,7 +292,7 @@ func (d *Dirs) SaveLogStartOffsets(logs []*commitlog.Log) error {
 		}
 		if s := d.table.slotOf(l); s != nil {
 			dirs[s.dir] = true
-			err = errors.Join(err, commitlog.StartState(l).Sync())
+			err = errors.Join(err, l.StartState().Sync())
 		}
 	}
 	for dir := range dirs {

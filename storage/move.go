@@ -232,7 +232,7 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 	if err := j.to.fs.MkdirAll(tmp, 0o755); err != nil {
 		return err
 	}
-	m := commitlog.StartMove(l, j.to.fs, tmp)
+	m := l.StartMove(j.to.fs, tmp)
 	defer m.Close()
 	err = m.Copy(ctx, commitlog.MoveHooks{
 		Throttle:  func(n int64) error { return mv.throttle(ctx, n) },

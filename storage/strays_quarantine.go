@@ -49,7 +49,7 @@ func (d *Dirs) QuarantineTail(ctx context.Context, l *commitlog.Log, from int64)
 }
 
 func (s *slot) writeTail(ctx context.Context, l *commitlog.Log, from int64, to string) error {
-	x, err := commitlog.TailFrom(l, from)
+	x, err := l.TailFrom(from)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func (sc *syncScheduler) syncShared(slots []*slot) {
 		var share *commitlog.SharedSync
 		l := sc.table.logOf(s)
 		if l != nil {
-			share = commitlog.BeginSharedSync(l, s.path())
+			share = l.BeginSharedSync(s.path())
 		}
 		if share == nil {
 			alone = append(alone, s)

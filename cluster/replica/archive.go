@@ -15,9 +15,9 @@ import (
 // archived records would assign their offsets to new records, so it serves no requests until it has
 // caught up. Package replication decides what such a log must do, and archive_catchup.go does it.
 
-// ArchivePointer returns the archive pointer that the replica has applied, or the zero Pointer if the
+// ArchivePointer returns the archive pointer that the replica has applied, or the zero value if the
 // partition has no archive.
-func ArchivePointer(p *Partition) metadata.ArchivePointer {
+func (p *Partition) ArchivePointer() metadata.ArchivePointer {
 	if pointer := p.pointer.Load(); pointer != nil {
 		return *pointer
 	}
@@ -106,7 +106,7 @@ func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Ingest)
 	// A disk error is ignored: the next pointer, the leader or the next retention pass raises the
 	// log start offset again.
 	dropped := config.Archive.Dropped && p.log.LocalStart() > p.log.Start() &&
-		p.logStartState().DropArchived(p.role.Load().leads) == nil
+		p.log.StartState().DropArchived(p.role.Load().leads) == nil
 	if dropped || start > p.log.Start() && p.raiseLogStart(start) == nil {
 		p.advanceWatermark(-1, 0, nil) // notify the followers
 	}
@@ -122,7 +122,7 @@ func (p *Partition) hasArchivedRecords(atRest bool) bool {
 	a, log := p.archivedRange(), p.logState()
 	epochAt := func(offset int64) metadata.LeaderEpoch {
 		if atRest {
-			return metadata.LeaderEpoch(commitlog.CheckpointedEpochAt(p.log, offset))
+			return metadata.LeaderEpoch(p.log.CheckpointedEpochAt(offset))
 		}
 		return p.EpochAt(offset)
 	}
@@ -161,7 +161,7 @@ func (s *Set) archiveCatchUpIfNeeded(p *Partition, im *metadata.Image, old *role
 	}
 	report("new leader is missing records that are in the object store; the partition is unavailable until the "+
 		"leader has downloaded them", "topic", p.Topic(),
-		"partition", p.index, "epoch", m.LeaderEpoch, "end", p.log.End(), "archive_end", ArchivePointer(p).End)
+		"partition", p.index, "epoch", m.LeaderEpoch, "end", p.log.End(), "archive_end", p.ArchivePointer().End)
 	return w
 }
 
@@ -181,7 +181,7 @@ func (p *Partition) archiveWaitError() *ArchiveCatchUpError {
 	if w == nil || p.role.Load().err != nil {
 		return nil
 	}
-	e := &ArchiveCatchUpError{End: p.log.End(), ArchiveEnd: ArchivePointer(p).End, Unclaimed: w.unclaimed}
+	e := &ArchiveCatchUpError{End: p.log.End(), ArchiveEnd: p.ArchivePointer().End, Unclaimed: w.unclaimed}
 	if err := w.failure.Load(); err != nil {
 		e.Err = *err
 	}

@@ -167,7 +167,7 @@ func (s *Set) restartFollower(ctx context.Context, c *archiveCatchUp) {
 
 func (c *archiveCatchUp) skipToArchive(ctx context.Context) error {
 	p, q := c.p, &c.p.env.catchUps
-	pointer := ArchivePointer(p)
+	pointer := p.ArchivePointer()
 	if !p.isFollowerIn(c.epoch) || !p.archivedRange().EndsBeyond(p.logState()) {
 		return nil
 	}
@@ -193,7 +193,7 @@ func (c *archiveCatchUp) id() metadata.PartitionID { return partitionID(c.p.Topi
 
 func (c *archiveCatchUp) restartAtArchiveEnd(at metadata.ArchivePointer, state RemoteState, start int64) error {
 	return c.changeLog(func(log *commitlog.Log) error {
-		return commitlog.RestartAfterArchive(log, int32(c.epoch), commitlog.ArchivedState{
+		return log.RestartAfterArchive(int32(c.epoch), commitlog.ArchivedState{
 			Start: min(max(start, at.Start), at.End), End: at.End, Epochs: state.Epochs, Producers: state.Producers,
 		})
 	})
@@ -239,7 +239,7 @@ func (c *archiveCatchUp) checkStoreOwnership(ctx context.Context, im *metadata.I
 		return nil
 	}
 	if !c.newer {
-		c.newer, err = c.p.env.remote.HasNewerCatalog(ctx, c.id(), ArchivePointer(c.p))
+		c.newer, err = c.p.env.remote.HasNewerCatalog(ctx, c.id(), c.p.ArchivePointer())
 	}
 	if c.newer {
 		return ErrStoreUnclaimed
@@ -251,7 +251,7 @@ func (c *archiveCatchUp) checkStoreOwnership(ctx context.Context, im *metadata.I
 // and errMoreToDownload after it has downloaded catchUpStep bytes.
 func (c *archiveCatchUp) repairLeaderLog(ctx context.Context) error {
 	p := c.p
-	pointer, archived := ArchivePointer(p), p.archivedRange()
+	pointer, archived := p.ArchivePointer(), p.archivedRange()
 	if err := p.ensureLogLoaded(); err != nil {
 		return err
 	}

@@ -59,7 +59,7 @@ func (s *Set) Sample(q SampleRequest) (replication.LogSample, error) {
 // SampleLog describes a log at an offset.
 func SampleLog(log *commitlog.Log, offset int64) (replication.LogSample, error) {
 	end := log.End()
-	h, err := commitlog.FirstBatchHeader(log, offset, end)
+	h, err := log.FirstBatchHeader(offset, end)
 	s := replication.LogSample{
 		Start: log.Start(), LocalStart: log.LocalStart(), End: end, Epoch: metadata.LeaderEpoch(log.EpochAt(offset)),
 	}

@@ -31,7 +31,7 @@ type cursor struct {
 	awaitsFetch bool             // an error was sent, or a fetch is being checked
 	reading     bool             // a lane is reading records for it, without the lock
 	throttled   bool             // the follower is throttled and gets no records for a while
-	syncNow     bool             // the next response asks for a sync; see WaitDurable
+	syncNow     bool             // the next response asks for a sync; see Partition.WaitDurable
 
 	// Guarded by session.mu.
 	listed, urgent bool
@@ -250,7 +250,7 @@ func (c *cursor) beginResponseLocked(r *role, lane replication.Lane) (res Follow
 			Unverified: c.resp.Unverified,
 		}
 	}
-	if below := commitlog.IdleProducerSet(p.log).DroppedBelow(); from < below {
+	if below := p.log.IdleProducerSet().DroppedBelow(); from < below {
 		res.ProducersDroppedBelow = below
 	}
 	c.sentHW, c.sentStart = hw, res.LogStart

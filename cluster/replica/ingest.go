@@ -65,7 +65,7 @@ func (c Ingester) State() (IngestState, error) {
 	if p.log.LocalStart() > s.Start {
 		s.Bytes = math.MaxInt64
 	}
-	if at, err := LeaderProgress(p); err == nil && (!isIngestFinishing(r.meta.Ingest) || p.isStartSaved()) {
+	if at, err := p.LeaderProgress(); err == nil && (!isIngestFinishing(r.meta.Ingest) || p.isStartSaved()) {
 		s.Synced = at.Synced
 	}
 	return s, nil

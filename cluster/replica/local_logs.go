@@ -46,7 +46,7 @@ func (s *Set) AllLogs(im *metadata.Image) iter.Seq[LocalLog] {
 	}
 }
 
-// Scan is like ScanCommitted, but reads only from the local disk, and also above the high
+// Scan is like Partition.ScanCommitted, but reads only from the local disk, and also above the high
 // watermark.
 func (l LocalLog) Scan(ctx context.Context, from, end int64, f func(batch.Batch) error) error {
 	var buf []byte

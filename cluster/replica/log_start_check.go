@@ -7,7 +7,6 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replication"
 	"github.com/karstlog/karst/internal/util/timeutil"
-	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // This file executes the decisions of package replication about replicas whose log start offsets
@@ -17,10 +16,8 @@ import (
 // has no contact with a controller may have missed a change to a longer retention, so it waits
 // until its disk is so full that it would have to reject writes.
 func (p *Partition) appliesRetention() bool {
-	return p.Confirmed() && (!p.env.isolated() || p.logStartState().DiskRunningOut())
+	return p.Confirmed() && (!p.env.isolated() || p.log.StartState().DiskRunningOut())
 }
-
-func (p *Partition) logStartState() commitlog.LogStartState { return commitlog.StartState(p.log) }
 
 // isRetentionUnknown reports whether the log does not have the cluster's agreed retention settings
 // yet. A log gets new settings a moment after its topic does.
@@ -56,7 +53,7 @@ func (c *cursor) checkLogStart(r *role, q fetchPosition) replication.LogStartDec
 	if c.startCheck == nil || c.startCheck.key != of || c.startCheck.Wait {
 		x := replication.Fetch{LogStart: q.logStart, AgreedStart: q.agreedStart}
 		eligible := isInISROrELR(&r.meta, c.session.follower.Broker)
-		decision := replication.CheckFollowerLogStart(x, q.FetchRequest, eligible, r.epochStart, p.logState(), p.logStartState())
+		decision := replication.CheckFollowerLogStart(x, q.FetchRequest, eligible, r.epochStart, p.logState(), p.log.StartState())
 		c.startCheck = &cachedStartCheck{decision, of}
 	}
 	return c.startCheck.LogStartDecision

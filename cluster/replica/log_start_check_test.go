@@ -40,8 +40,8 @@ func TestOnlyAConfirmedLeaderAppliesRetention(t *testing.T) {
 	expect := func(who string, p *Partition, want int64) {
 		t.Helper()
 		err := p.log.ApplyRetention(time.Now().AddDate(1, 0, 0))
-		if err != nil || p.log.Start() != want || p.logStartState().AgreedStart() != want {
-			t.Errorf("%s starts at %d, agreed are %d: %v", who, p.log.Start(), p.logStartState().AgreedStart(), err)
+		if err != nil || p.log.Start() != want || p.log.StartState().AgreedStart() != want {
+			t.Errorf("%s starts at %d, agreed are %d: %v", who, p.log.Start(), p.log.StartState().AgreedStart(), err)
 		}
 	}
 	_, p := tenRecords(t, nil, 1)
@@ -76,7 +76,7 @@ func TestFollowerFreesSegmentWhenLeaderHasOtherSegmentBoundaries(t *testing.T) {
 		t.Errorf("%d bytes are left: %v", p.log.Size(), err)
 	}
 	s.restart()
-	if got := s.get("t", 0).logStartState().AgreedStart(); got != 10 {
+	if got := s.get("t", 0).log.StartState().AgreedStart(); got != 10 {
 		t.Errorf("after a restart, the agreed start is %d", got)
 	}
 }
@@ -114,8 +114,8 @@ func TestFollowerKeepsAgreedStartBelowUnverifiedLogStart(t *testing.T) {
 		_, p := tenRecords(t, nil, 2, 1)
 		a := replication.Action{HighWatermark: 10, LogStart: 5, AgreedStart: agreed}
 		if err := p.adoptLeaderOffsets(&replication.Follower{}, a, 0); err != nil || p.log.Start() != 5 ||
-			p.logStartState().AgreedStart() != agreed {
-			t.Errorf("%+v: it starts at %d, agreed %d: %v", a, p.log.Start(), p.logStartState().AgreedStart(), err)
+			p.log.StartState().AgreedStart() != agreed {
+			t.Errorf("%+v: it starts at %d, agreed %d: %v", a, p.log.Start(), p.log.StartState().AgreedStart(), err)
 		}
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/internal/util/uuid"
 	"github.com/karstlog/karst/storage"
-	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
@@ -186,11 +185,11 @@ func (s *Set) HasUndismissedHoles(p *Partition, r incomplete.Range) bool {
 		func(l storage.LossReport) bool { return l.Topic == p.Topic() && l.Partition == p.index })
 }
 
-// Holes returns a range that covers all offsets that repairs have discarded; see commitlog.HoleRange.
-func (c Ingester) Holes() incomplete.Range { return commitlog.HoleRange(c.p.log) }
+// Holes returns a range that covers all offsets that repairs have discarded; see commitlog.Log.HoleRange.
+func (c Ingester) Holes() incomplete.Range { return c.p.log.HoleRange() }
 
 // IsCorrupt reports whether the log has records that are known to be unreadable.
 func (c Ingester) IsCorrupt() bool { return c.p.log.KnownCorruption() != nil }
 
 // MarkRepaired records that the log has no hole left.
-func (c Ingester) MarkRepaired() error { return commitlog.MarkHolesRepaired(c.p.log) }
+func (c Ingester) MarkRepaired() error { return c.p.log.MarkHolesRepaired() }

@@ -41,7 +41,7 @@ func (p *Partition) outOfRangeReads() outOfRangeReads {
 
 // OutOfRangeBelow returns one past the highest deleted offset that a consumer has asked this replica
 // for since the broker started, or 0.
-func OutOfRangeBelow(p *Partition) int64 {
+func (p *Partition) OutOfRangeBelow() int64 {
 	if all := p.outOfRangeReads(); len(all) > 0 {
 		return all[len(all)-1].From + 1
 	}
@@ -51,7 +51,7 @@ func OutOfRangeBelow(p *Partition) int64 {
 // CountSkippedOffsets counts the deleted offsets that a consumer had to skip between the offsets
 // from and to. It ignores a jump that begins or ends outside that range, which was another
 // consumer's, and a jump over a single offset, which was usually a transaction marker.
-func CountSkippedOffsets(p *Partition, from, to int64) (offsets int64) {
+func (p *Partition) CountSkippedOffsets(from, to int64) (offsets int64) {
 	counted := from
 	for _, r := range p.outOfRangeReads() {
 		if r.From >= from && r.To <= to && r.To > max(counted, r.From+1) {

@@ -12,14 +12,14 @@ func TestOnlyCompleteJumpsCountAsSkippedOffsets(t *testing.T) {
 		p.noteOutOfRangeRead(incomplete.Range{From: r[0], To: r[1]})
 	}
 	for _, c := range [][3]int64{{5, 10, 0}, {5, 20, 10}, {5, 60, 15}, {5, 99, 35}, {25, 40, 0}, {0, 70, 70}} {
-		if got := CountSkippedOffsets(&p, c[0], c[1]); got != c[2] {
+		if got := p.CountSkippedOffsets(c[0], c[1]); got != c[2] {
 			t.Errorf("from %d to %d: %d offsets, want %d", c[0], c[1], got, c[2])
 		}
 	}
 	for i := range int64(1000) {
 		p.noteOutOfRangeRead(incomplete.Range{From: i, To: 1000})
 	}
-	if n := len(p.outOfRangeReads()); n != maxOutOfRangeReads || OutOfRangeBelow(&p) != 1000 {
-		t.Errorf("%d reads below %d are remembered", n, OutOfRangeBelow(&p))
+	if n := len(p.outOfRangeReads()); n != maxOutOfRangeReads || p.OutOfRangeBelow() != 1000 {
+		t.Errorf("%d reads below %d are remembered", n, p.OutOfRangeBelow())
 	}
 }

@@ -24,8 +24,8 @@ const (
 // A sync of the leader alone is not enough, because the leader may leave the ISR before the others
 // lose power. The leader therefore asks its followers for a sync in its fetch responses, and they
 // report their synced offsets in their next requests. That works with any karst.durability.
-func WaitDurable(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64) error {
-	if err := WaitLocalSync(ctx, p, epoch, end); err != nil || end <= 0 {
+func (p *Partition) WaitDurable(ctx context.Context, epoch metadata.LeaderEpoch, end int64) error {
+	if err := p.WaitLocalSync(ctx, epoch, end); err != nil || end <= 0 {
 		return err
 	}
 	polls := 0
@@ -67,7 +67,7 @@ func (p *Partition) askForSyncLocked() {
 
 // WaitLocalSync is like WaitCommitted, but also waits until this broker has synced the log up to
 // end.
-func WaitLocalSync(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64) error {
+func (p *Partition) WaitLocalSync(ctx context.Context, epoch metadata.LeaderEpoch, end int64) error {
 	synced := func() bool { return p.log.SyncedEnd() >= end }
 	if !synced() {
 		p.env.requestSync(p.log)
@@ -84,7 +84,7 @@ func (p *Partition) pollCommitted(ctx context.Context, epoch metadata.LeaderEpoc
 		// Check the sync first and the epoch afterwards, because in a later epoch other records may
 		// have these offsets.
 		done := synced()
-		if err := WaitCommitted(ctx, p, epoch, end); err != nil || done {
+		if err := p.WaitCommitted(ctx, epoch, end); err != nil || done {
 			return err
 		}
 		if !timeutil.Sleep(ctx.Done(), durablePoll) {
@@ -106,7 +106,7 @@ type Progress struct {
 // LeaderProgress returns the progress of a partition that this broker leads.
 //
 // Errors: *NotLeaderError, *files.OfflineError.
-func LeaderProgress(p *Partition) (Progress, error) {
+func (p *Partition) LeaderProgress() (Progress, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r := p.role.Load()

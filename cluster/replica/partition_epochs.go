@@ -9,12 +9,12 @@ import (
 // A power loss or an unclean election can remove records from the end of a log, and new records
 // then get their offsets. Any component that stores a position elsewhere, such as a committed
 // offset or share group state, stores the leader epoch with it, and validates both against the log
-// with the functions in this file.
+// with the methods in this file.
 
 // EpochBefore returns the leader epoch of the record before an offset. It returns false if this
 // replica does not have that record, or if the record is uncommitted and the leader may not have
 // it.
-func EpochBefore(p *Partition, offset int64) (metadata.LeaderEpoch, bool) {
+func (p *Partition) EpochBefore(offset int64) (metadata.LeaderEpoch, bool) {
 	r := p.role.Load()
 	if r.err != nil || offset > p.log.HighWatermark() && p.log.LastEpoch() != int32(r.meta.LeaderEpoch) {
 		return 0, false
@@ -26,7 +26,7 @@ func EpochBefore(p *Partition, offset int64) (metadata.LeaderEpoch, bool) {
 // FirstOffsetAfterEpoch returns the first offset whose record has a later leader epoch than the given one. If
 // there is no such record yet, a leader in a later epoch returns its log end, and any other replica
 // returns false.
-func FirstOffsetAfterEpoch(p *Partition, epoch metadata.LeaderEpoch) (int64, bool) {
+func (p *Partition) FirstOffsetAfterEpoch(epoch metadata.LeaderEpoch) (int64, bool) {
 	r := p.role.Load()
 	if r.err != nil || epoch >= r.meta.LeaderEpoch {
 		return 0, false
@@ -40,9 +40,9 @@ func FirstOffsetAfterEpoch(p *Partition, epoch metadata.LeaderEpoch) (int64, boo
 // given offset, and has read no record of the leader epoch unseen or later (0 if that is unknown).
 // The result is lower than offset if such records have since replaced ones that it has read. An
 // idle log without such records is not loaded.
-func ResumeOffset(p *Partition, offset int64, unseen int32) int64 {
+func (p *Partition) ResumeOffset(offset int64, unseen int32) int64 {
 	if unseen > 0 && p.log.LastEpoch() >= unseen {
-		if first, ok := FirstOffsetAfterEpoch(p, metadata.LeaderEpoch(unseen-1)); ok {
+		if first, ok := p.FirstOffsetAfterEpoch(metadata.LeaderEpoch(unseen - 1)); ok {
 			return min(offset, first)
 		}
 	}

@@ -17,7 +17,7 @@ func (p *Partition) logState() replication.LogState {
 		Eligible:       isInISROrELR(&p.role.Load().meta, p.env.self),
 		HasOpenTxn:     p.log.ShutdownState().Stable >= 0,
 		CompactedBelow: p.log.TombstoneRemovals().CompactedBelow(), InheritedVersion: p.log.TombstoneRemovals().InheritedVersion(),
-		LocalStart: p.log.LocalStart(), Archive: p.archivedRange(), Mark: p.log.Mark(), AgreedStart: p.logStartState().AgreedStart(),
+		LocalStart: p.log.LocalStart(), Archive: p.archivedRange(), Mark: p.log.Mark(), AgreedStart: p.log.StartState().AgreedStart(),
 		RetentionUnknown: p.isRetentionUnknown(), Ingesting: p.role.Load().meta.Ingest.SourceOwnsLog(),
 	}
 }
@@ -87,12 +87,12 @@ func (p *Partition) adoptLeaderOffsets(f *replication.Follower, a replication.Ac
 	}
 	p.mu.Unlock()
 	wakeAll(woken)
-	return p.logStartState().FollowLeader(a.LogStart, a.AgreedStart)
+	return p.log.StartState().FollowLeader(a.LogStart, a.AgreedStart)
 }
 
 // raiseLogStart raises the log start and the agreed start to start, but not above the high watermark.
 func (p *Partition) raiseLogStart(start int64) error {
-	return p.logStartState().FollowLeader(start, start)
+	return p.log.StartState().FollowLeader(start, start)
 }
 
 // syncToJoinLocked requests a sync of the log if this follower is outside the ISR and may join it,

@@ -57,7 +57,7 @@ func (w PendingWrites) Wait(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, pendingWritesLimit)
 	defer cancel()
 	for _, x := range w {
-		_ = WaitCommitted(ctx, x.p, x.role.meta.LeaderEpoch, x.end) // the request reports any error itself
+		_ = x.p.WaitCommitted(ctx, x.role.meta.LeaderEpoch, x.end) // the request reports any error itself
 	}
 }
 

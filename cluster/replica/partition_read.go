@@ -495,7 +495,7 @@ func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) 
 	if offset < 0 || offset > hw {
 		return -1, &commitlog.OffsetRangeError{Offset: offset, Start: p.log.Start(), End: hw}
 	}
-	if offset > p.logStartState().AgreedStart() {
+	if offset > p.log.StartState().AgreedStart() {
 		if err := p.log.AdvanceStart(offset); err != nil {
 			return -1, p.handleAppendError(err)
 		}
@@ -517,13 +517,15 @@ func (p *Partition) ParkedFetches() int {
 
 // CompactionRemovals returns the result of commitlog.TombstoneRemovals.Get for a partition that this broker
 // leads. A reader that replays a compacted log needs it to know whether it has missed a tombstone.
-func CompactionRemovals(p *Partition) (below, version int64) { return p.log.TombstoneRemovals().Get() }
+func (p *Partition) CompactionRemovals() (below, version int64) {
+	return p.log.TombstoneRemovals().Get()
+}
 
 // VerifyLeader reports whether this broker is certainly still the leader: no other leader can have
 // committed anything before the call. Confirmed is weaker, because it stays true for a moment after
 // a network partition. VerifyLeader waits for a round trip to the followers, so a handler of the
 // cluster port that calls it needs a connection of its own.
-func VerifyLeader(p *Partition) bool {
+func (p *Partition) VerifyLeader() bool {
 	r := p.role.Load()
 	if len(r.meta.Replicas) == 1 {
 		return r.checkLeader() == nil

@@ -12,7 +12,7 @@ import (
 )
 
 // WaitCommitted blocks until the high watermark has reached end in the given leader epoch.
-func WaitCommitted(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64) error {
+func (p *Partition) WaitCommitted(ctx context.Context, epoch metadata.LeaderEpoch, end int64) error {
 	done := make(commitSignal, 1)
 	w := &CommitWait{End: end, Epoch: epoch, Done: done}
 	p.AwaitCommit(w)
@@ -35,7 +35,7 @@ func (c commitSignal) Committed(_ *CommitWait, err error) { c <- err }
 
 // ScanCommitted verifies the committed batches that hold offsets in [from, end) and passes them to f, which must not keep them. It
 // reads bufferBytes at a time and skips what retention has deleted. It waits for archived batches.
-func ScanCommitted(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, from, end int64, bufferBytes int,
+func (p *Partition) ScanCommitted(ctx context.Context, epoch metadata.LeaderEpoch, from, end int64, bufferBytes int,
 	f func(batch.Batch) error,
 ) error {
 	var buf []byte
@@ -97,7 +97,7 @@ func scanBuffer(buf []byte, next, end int64, f func(batch.Batch) error) (int64, 
 
 // PeekBatches reads committed batches from a leader's local disk. Unlike a fetch, it is not counted
 // as traffic and loads nothing from the object store.
-func PeekBatches(p *Partition, from int64, maxBytes int, wholeFirst bool) ([]byte, error) {
+func (p *Partition) PeekBatches(from int64, maxBytes int, wholeFirst bool) ([]byte, error) {
 	if err := p.role.Load().checkLeader(); err != nil {
 		return nil, err
 	}
@@ -112,13 +112,13 @@ func PeekBatches(p *Partition, from int64, maxBytes int, wholeFirst bool) ([]byt
 }
 
 // PeekAbortedTxns lists the aborted transactions on this broker's disk that overlap [from, before).
-func PeekAbortedTxns(p *Partition, from, before int64) ([]files.AbortedTxn, error) {
+func (p *Partition) PeekAbortedTxns(from, before int64) ([]files.AbortedTxn, error) {
 	return p.log.AbortedTxns(from, before)
 }
 
 // PeekOffsetForTime returns the first offset below before on this broker's disk whose timestamp is at least
 // ts. It finds none if the log cannot be read.
-func PeekOffsetForTime(p *Partition, ts, before int64) (offset int64, found bool) {
+func (p *Partition) PeekOffsetForTime(ts, before int64) (offset int64, found bool) {
 	at, found, err := p.log.OffsetForTime(ts, before)
 	return at.Offset, found && err == nil
 }

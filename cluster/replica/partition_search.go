@@ -69,7 +69,7 @@ func (p *Partition) MaxTimestamp(ctx context.Context, budget *memory.Budget) (co
 }
 
 // QueueSearch runs a search on another goroutine, for a caller that must not wait for the store.
-func QueueSearch(p *Partition, search func()) error {
+func (p *Partition) QueueSearch(search func()) error {
 	if p.env.remote == nil {
 		search() // nothing to wait for
 	} else if !p.env.remote.Queue(search) {

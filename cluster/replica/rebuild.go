@@ -34,7 +34,7 @@ func (c *cursor) readWithRemovals(lane replication.Lane, maxBytes int) (Follower
 	res, ok := c.p.readForFollower(c, lane, maxBytes)
 	// Read this after the log start offset, so that a deletion in between does not make that offset
 	// appear higher than the agreed one.
-	res.AgreedStart = protocol.AgreedStart{Offset: c.p.logStartState().AgreedStart(), Reported: true}
+	res.AgreedStart = protocol.AgreedStart{Offset: c.p.log.StartState().AgreedStart(), Reported: true}
 	res.RemovedBelow, res.RemovalVersion = removals.Get()
 	if res.RemovalVersion != before { // compaction ran during the read, so report a version that matches neither state
 		res.RemovalVersion ^= before

@@ -55,7 +55,7 @@ func newTieredPartition(t *testing.T) *tieredPartition {
 
 // archiveBelow simulates local retention.
 func (b *tieredPartition) archiveBelow(end int64, producers *producer.State) {
-	err := commitlog.RestartAfterArchive(b.log, 5, commitlog.ArchivedState{
+	err := b.log.RestartAfterArchive(5, commitlog.ArchivedState{
 		End: end, Epochs: []files.EpochStart{{Epoch: 5}}, Producers: producer.EncodeSnapshot(producers),
 	})
 	if err != nil {
@@ -109,7 +109,7 @@ func TestScanWaitsForArchiveAndSkipsTrailingGap(t *testing.T) {
 			return RemoteResult{End: 3}, nil
 		}
 		var got []int64
-		err := ScanCommitted(t.Context(), b.Partition, -1, 0, 4, 1000, func(b batch.Batch) error {
+		err := b.ScanCommitted(t.Context(), -1, 0, 4, 1000, func(b batch.Batch) error {
 			got = append(got, b.BaseOffset())
 			return nil
 		})

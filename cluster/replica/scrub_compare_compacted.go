@@ -179,7 +179,7 @@ func (t *CompactedComparer) compareFittingPart(ctx context.Context, p *Partition
 }
 
 func (t *CompactedComparer) countParts(ctx context.Context, p *Partition) (uint32, error) {
-	table, err := commitlog.OpenKeyValueView(p.log)
+	table, err := p.log.OpenKeyValueView()
 	if err != nil {
 		return 0, err
 	}
@@ -194,7 +194,7 @@ var (
 
 func (t *CompactedComparer) comparePart(ctx context.Context, p *Partition, m *metadata.Partition, part commitlog.KeyValuePart,
 ) (*Difference, error) {
-	mine, err := commitlog.OpenKeyValueView(p.log)
+	mine, err := p.log.OpenKeyValueView()
 	if err != nil {
 		return nil, err
 	}
@@ -256,7 +256,7 @@ func (p *Partition) progressAfterMarkerWait(ctx context.Context, mine, theirs co
 		if !behind || !timeutil.Sleep(ctx.Done(), recheckDelay/20) {
 			break
 		}
-		mine = commitlog.CurrentCommitState(p.log)
+		mine = p.log.CurrentCommitState()
 	}
 	return mine
 }

@@ -104,7 +104,7 @@ func (t *CompactedComparer) computeResponse(ctx context.Context, q KeyChecksumRe
 	if r.checkLeader() != nil || r.meta.LeaderEpoch != q.Epoch {
 		return KeyChecksumResponse{Outcome: KeyChecksumRejected}
 	}
-	table, err := commitlog.OpenKeyValueView(p.log)
+	table, err := p.log.OpenKeyValueView()
 	if err != nil {
 		return KeyChecksumResponse{Outcome: KeyChecksumRejected}
 	}

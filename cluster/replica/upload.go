@@ -10,20 +10,20 @@ import (
 // LeaderLog returns the log for the archive's uploader, if this broker leads the partition in the
 // given epoch. The leadership may end while the log is read. That is safe, because the command that
 // commits the upload to the metadata log is then rejected.
-func LeaderLog(p *Partition, epoch metadata.LeaderEpoch) (commitlog.UploadSource, error) {
+func (p *Partition) LeaderLog(epoch metadata.LeaderEpoch) (commitlog.UploadSource, error) {
 	r := p.role.Load()
 	return commitlog.UploadSource{Log: p.log}, cmp.Or(r.checkLeader(), r.checkEpoch(epoch))
 }
 
 // ReplicaLog returns the log of a leader or a follower, for uploading lost objects again.
-func ReplicaLog(p *Partition) (commitlog.UploadSource, error) {
+func (p *Partition) ReplicaLog() (commitlog.UploadSource, error) {
 	return commitlog.UploadSource{Log: p.log}, p.role.Load().err
 }
 
 // RaiseTieredLogStart raises the log start offset of a tiered partition to apply its retention.
 // Unlike DeleteRecords, it also works while the partition is ingesting.
-func RaiseTieredLogStart(p *Partition, epoch metadata.LeaderEpoch, offset int64) error {
-	log, err := LeaderLog(p, epoch)
+func (p *Partition) RaiseTieredLogStart(epoch metadata.LeaderEpoch, offset int64) error {
+	log, err := p.LeaderLog(epoch)
 	if err != nil {
 		return err
 	}

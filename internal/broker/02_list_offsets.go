@@ -128,7 +128,7 @@ func replyAfterSearches(c *protocol.Call, resp kmsg.Response, lookups []offsetLo
 	budget := c.Memory()
 	for i, l := range lookups {
 		l.out = nil // a search may stay queued long after the reply, and must not hold the response
-		if err := replica.QueueSearch(l.part, func() { s.recordResult(ctx, i, l.lookUp(ctx, budget)) }); err != nil {
+		if err := l.part.QueueSearch(func() { s.recordResult(ctx, i, l.lookUp(ctx, budget)) }); err != nil {
 			s.recordResult(ctx, i, l.errorResult(err))
 		}
 	}
@@ -196,7 +196,7 @@ func (l *offsetLookup) resolvePartition(set *replica.Set, r *kmsg.ListOffsetsReq
 // searchesArchive reports whether the lookup is likely to read from the object store.
 func (l *offsetLookup) searchesArchive() bool {
 	return l.ends.Start < l.ends.LocalStart &&
-		(l.timestamp == tsMax || l.timestamp >= 0 && l.timestamp <= replica.ArchivePointer(l.part).NewestMillis)
+		(l.timestamp == tsMax || l.timestamp >= 0 && l.timestamp <= l.part.ArchivePointer().NewestMillis)
 }
 
 func (l *offsetLookup) emptyResult() listedOffset {
@@ -243,7 +243,7 @@ func (l *offsetLookup) lookUp(ctx context.Context, budget *memory.Budget) listed
 func (l *offsetLookup) lookUpSpecialTimestamp() listedOffset {
 	a := l.emptyResult()
 	tiered := l.part.Settings().Topic.Archive.Tiered // a backup without tiering is invisible to clients
-	switch pointer := replica.ArchivePointer(l.part); {
+	switch pointer := l.part.ArchivePointer(); {
 	case l.timestamp == tsLatest && l.ends.HighWatermarkErr != nil:
 		return l.errorResult(l.ends.HighWatermarkErr)
 	case l.timestamp == tsLatest:

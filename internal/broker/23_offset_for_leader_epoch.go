@@ -4,7 +4,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/security/acl"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -59,7 +58,7 @@ func (h *offsetsAPI) leaderEpochEnd(
 	// An epoch that is older than all records ends where the log begins. A client that got -1 would
 	// consider its position lost and apply auto.offset.reset.
 	if e.Epoch < 0 && q.LeaderEpoch >= 0 {
-		if first, ok := replica.FirstOffsetAfterEpoch(p, metadata.LeaderEpoch(q.LeaderEpoch)); ok {
+		if first, ok := p.FirstOffsetAfterEpoch(metadata.LeaderEpoch(q.LeaderEpoch)); ok {
 			return commitlog.EpochEnd{Epoch: q.LeaderEpoch, End: first}, nil
 		}
 	}

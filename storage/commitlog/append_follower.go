@@ -17,15 +17,15 @@ import (
 // response; *StaleEpochError if a batch's epoch is below the log's last or above epoch, or SetEpoch
 // has announced a newer one; disk errors as in Append.
 func (l *Log) AppendAsFollower(epoch int32, p []byte) (end int64, err error) {
-	return appendBatches(l, forFollower, epoch, p)
+	return l.appendBatches(forFollower, epoch, p)
 }
 
 // AppendAsInSyncFollower is AppendAsFollower for a follower that the high watermark waits for. A
 // transaction marker can be replicated only after the records before it, so while a transaction has
 // yet to complete, these records may use more of the disk reserve.
-func AppendAsInSyncFollower(l *Log, epoch int32, p []byte) (end int64, err error) {
+func (l *Log) AppendAsInSyncFollower(epoch int32, p []byte) (end int64, err error) {
 	if l.dir().space.Full() && (l.txns.Load().FirstUnstableOffset() >= 0 || hasControlBatch(p)) {
-		return appendBatches(l, forOpenTxn, epoch, p)
+		return l.appendBatches(forOpenTxn, epoch, p)
 	}
 	return l.AppendAsFollower(epoch, p)
 }
@@ -39,7 +39,7 @@ func hasControlBatch(p []byte) bool {
 	return false
 }
 
-func appendBatches(l *Log, why writePurpose, epoch int32, p []byte) (end int64, err error) {
+func (l *Log) appendBatches(why writePurpose, epoch int32, p []byte) (end int64, err error) {
 	if err := l.readyToWrite(); err != nil {
 		return l.end.Load(), err
 	}

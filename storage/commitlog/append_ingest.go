@@ -53,7 +53,7 @@ func (l *Log) AppendIngested(epoch int32, p []byte) (records, bytes int, err err
 		l.health.reportOffline()
 		return 0, 0, err
 	}
-	_, err = appendBatches(l, forProducer, epoch, p)
+	_, err = l.appendBatches(forProducer, epoch, p)
 	return records, bytes, err
 }
 

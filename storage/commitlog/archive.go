@@ -102,7 +102,7 @@ func (s *state) mayResurrectRecords(a *ArchiveConfig) bool {
 // CheckpointedEpochAt is like Log.EpochAt, but reads only the leader epoch checkpoint if the log is
 // not loaded. That file has no checksum, so confirm the result with Log.EpochAt before you remove
 // records because of it.
-func CheckpointedEpochAt(l *Log, offset int64) int32 {
+func (l *Log) CheckpointedEpochAt(offset int64) int32 {
 	if l.segments.loaded() || offset >= l.End() {
 		return l.EpochAt(offset)
 	}
@@ -124,7 +124,7 @@ type ArchivedState struct {
 //
 // The change takes effect on disk when the new segment is created. A crash before that leaves a
 // prefix of the old log, or an empty log at offset 0.
-func RestartAfterArchive(l *Log, epoch int32, a ArchivedState) error {
+func (l *Log) RestartAfterArchive(epoch int32, a ArchivedState) error {
 	ps, _, ok := producer.DecodeSnapshot(a.Producers, l.config.Load().MaxProducers)
 	if !ok || a.Start < 0 || a.Start > a.End {
 		return fmt.Errorf("the object store's metadata for offsets %d to %d is invalid: its producer snapshot "+

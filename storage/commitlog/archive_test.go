@@ -140,9 +140,9 @@ func TestUnloadedLogReportsLocalStartAndEpochs(t *testing.T) {
 		t.Fatal(err)
 	}
 	l = openTest(t, disk, afterCleanShutdown(mustClose(t, l)))
-	if l.Start() != 0 || l.LocalStart() != 12 || CheckpointedEpochAt(l, 11) != 2 || l.segments.loaded() {
+	if l.Start() != 0 || l.LocalStart() != 12 || l.CheckpointedEpochAt(11) != 2 || l.segments.loaded() {
 		t.Errorf("starts %d and %d, epoch %d, loaded: %v",
-			l.Start(), l.LocalStart(), CheckpointedEpochAt(l, 11), l.segments.loaded())
+			l.Start(), l.LocalStart(), l.CheckpointedEpochAt(11), l.segments.loaded())
 	}
 }
 
@@ -172,7 +172,7 @@ func TestTransactionStaysOpenBelowTheLocalStart(t *testing.T) {
 	}
 	mustAppend(t, l, fixture.Spec{})
 	mustAppend(t, l, fixture.Spec{})
-	m := StartMove(l, disk, moved)
+	m := l.StartMove(disk, moved)
 	err := m.Complete(t.Context(), Options{FS: disk, Dir: moved}, func() error { return disk.SyncDir("/logs") })
 	m.Close()
 	if err != nil {
@@ -252,7 +252,7 @@ func (x *logMachine) RestartAfterArchive(t *rapid.T) {
 	x.m.epoch += rapid.Int32Range(0, 1).Draw(t, "epochs")
 	x.m.batches = append(x.m.batches, fixture.Spec{N: 3, At: x.m.end, Leader: x.m.epoch}.Build())
 	a := archivedState(x.m.start, x.m.batches)
-	if err := RestartAfterArchive(x.log, fixture.AnyEpoch, a); err != nil {
+	if err := x.log.RestartAfterArchive(fixture.AnyEpoch, a); err != nil {
 		t.Fatalf("restart: %v", err)
 	}
 	x.m.end, x.m.hw, x.m.local = a.End, a.End, a.End
@@ -345,7 +345,7 @@ func TestCrashAtEveryOperationOfARestartAfterTheArchive(t *testing.T) {
 	if leader.txns.Load().FirstUnstableOffset() < 0 {
 		t.Fatal("no transaction is open at the archive's end")
 	}
-	step := func(_ *history, l *Log) error { return RestartAfterArchive(l, fixture.AnyEpoch, a) }
+	step := func(_ *history, l *Log) error { return l.RestartAfterArchive(fixture.AnyEpoch, a) }
 	atEveryOperation(t, offloadedOnce, step, func(h *history, l *Log, done bool) error {
 		if done || l.End() == a.End {
 			if l.LocalStart() != a.End || l.LastEpoch() != leader.LastEpoch() || l.StableOffset() >= a.End {

@@ -43,7 +43,7 @@ func RewrittenByCompaction(h batch.Batch) bool {
 
 // FirstBatchHeader returns the header of the first local batch that has offsets in [from, to), or
 // nil.
-func FirstBatchHeader(l *Log, from, to int64) (h batch.Batch, err error) {
+func (l *Log) FirstBatchHeader(from, to int64) (h batch.Batch, err error) {
 	for err = l.Load(); err == nil; err = l.health.check() {
 		segs := l.segments.all()
 		err = walk(segs, max(from, segs[0].base), to, func(b *visitedBatch) error {

@@ -24,9 +24,9 @@ func TestDiskReserveIsDividedByWritePurpose(t *testing.T) {
 	}{
 		"producer": {60, produce},
 		"mirror":   {60, func(l *Log) error { _, _, err := l.AppendIngested(5, data()); return err }},
-		"follower": {40, func(l *Log) error { _, err := AppendAsInSyncFollower(l, 5, data()); return err }},
+		"follower": {40, func(l *Log) error { _, err := l.AppendAsInSyncFollower(5, data()); return err }},
 		"lagging":  {40, func(l *Log) error { _, err := l.AppendAsFollower(5, slices.Concat(data(), marker)); return err }},
-		"ending":   {30, func(l *Log) error { _, err := AppendAsInSyncFollower(l, 5, slices.Concat(data(), marker)); return err }},
+		"ending":   {30, func(l *Log) error { _, err := l.AppendAsInSyncFollower(5, slices.Concat(data(), marker)); return err }},
 		"marker":   {15, func(l *Log) error { _, err := l.Append(fixture.EndTxn(1, 0, true, 1), markerIn(0)); return err }},
 		"group":    {15, produce},
 	} {

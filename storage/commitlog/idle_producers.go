@@ -14,7 +14,7 @@ import (
 type IdleProducers struct{ l *Log }
 
 // IdleProducerSet returns the idle producers of a log.
-func IdleProducerSet(l *Log) IdleProducers { return IdleProducers{l} }
+func (l *Log) IdleProducerSet() IdleProducers { return IdleProducers{l} }
 
 // Each visits each producer with the time of its last write.
 func (p IdleProducers) Each(visit func(id, wroteMs int64)) {

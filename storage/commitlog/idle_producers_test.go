@@ -30,7 +30,7 @@ func TestProducerAgesAndExpirationSurviveRestart(t *testing.T) {
 				}
 				now = now.Add(5 * time.Hour)
 			}
-			if n := IdleProducerSet(l).Drop(func(id, _ int64) bool { return id == 6 || id == 99 }); n != 1 {
+			if n := l.IdleProducerSet().Drop(func(id, _ int64) bool { return id == 6 || id == 99 }); n != 1 {
 				t.Fatalf("%d forgotten", n)
 			}
 			if names, _ := l.dir().names(); len(snapshotsIn(names)) > 2 {
@@ -53,7 +53,7 @@ func TestProducerAgesAndExpirationSurviveRestart(t *testing.T) {
 				want = map[int64]int64{7: want[7]}
 			}
 			all, got := l.Producers(), map[int64]int64{}
-			IdleProducerSet(l).Each(func(id, wrote int64) { got[id] = wrote })
+			l.IdleProducerSet().Each(func(id, wrote int64) { got[id] = wrote })
 			if err != nil || !maps.Equal(got, want) || len(all) != len(want)+1 {
 				t.Errorf("of %d producers these are idle: %v, want %v: %v", len(all), got, want, err)
 			}
@@ -81,9 +81,9 @@ func TestDroppedOffsetStaysBelowEveryRemainingProducer(t *testing.T) {
 	for id := range int64(6) {
 		mustAppend(t, l, fixture.Spec{Idempotent: true, PID: id + 1})
 	}
-	IdleProducerSet(l).Drop(func(id, _ int64) bool { return id != 4 })
+	l.IdleProducerSet().Drop(func(id, _ int64) bool { return id != 4 })
 	mem.KillProcess()
-	if got := IdleProducerSet(openTest(t, mem)).DroppedBelow(); got != 3 {
+	if got := openTest(t, mem).IdleProducerSet().DroppedBelow(); got != 3 {
 		t.Errorf("forgotten below %d, but the producer of offset 3 is the oldest that stays", got)
 	}
 }

@@ -39,7 +39,7 @@ type CommitState struct {
 }
 
 // CurrentCommitState returns the log's CommitState.
-func CurrentCommitState(l *Log) CommitState {
+func (l *Log) CurrentCommitState() CommitState {
 	stable := l.StableOffset()
 	hw := l.HighWatermark()
 	return CommitState{Stable: stable, HighWatermark: hw, FirstUnstable: l.txns.Load().FirstUnstableOffset()}
@@ -52,11 +52,11 @@ const maxViewFiles = 256
 // OpenKeyValueView takes a snapshot of a log as a KeyValueView. The caller closes it.
 //
 // Errors: ErrSegmentReplaced if a segment was replaced at that moment, and those of Read.
-func OpenKeyValueView(l *Log) (*KeyValueView, error) {
+func (l *Log) OpenKeyValueView() (*KeyValueView, error) {
 	if err := l.Load(); err != nil {
 		return nil, err
 	}
-	t := &KeyValueView{CommitState: CurrentCommitState(l)}
+	t := &KeyValueView{CommitState: l.CurrentCommitState()}
 	t.segs = l.segments.all()
 	t.Start, t.CompactedBelow = l.LocalStart(), l.removals.CompactedBelow()
 	var err error

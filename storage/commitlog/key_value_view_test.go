@@ -10,7 +10,7 @@ import (
 func openView(t *testing.T, l *Log) *KeyValueView {
 	t.Helper()
 	l.SetHighWatermark(l.End())
-	table, err := OpenKeyValueView(l)
+	table, err := l.OpenKeyValueView()
 	if err != nil {
 		t.Fatal(err)
 	}

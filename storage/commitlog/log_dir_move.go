@@ -45,7 +45,7 @@ const finalCopyBytes = 1 << 20
 
 // StartMove begins to move a loaded log into the existing directory tmp. It waits for a running
 // compaction. The caller calls Copy, Complete and, in any case, Close.
-func StartMove(l *Log, to vfs.FS, tmp string) *Move {
+func (l *Log) StartMove(to vfs.FS, tmp string) *Move {
 	l.compactor.mu.Lock()
 	return &Move{l: l, to: to, tmp: tmp, copied: map[*segment]int64{}}
 }

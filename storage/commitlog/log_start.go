@@ -13,7 +13,7 @@ import (
 type LogStartState struct{ l *Log }
 
 // StartState returns the LogStartState of a log.
-func StartState(l *Log) LogStartState { return LogStartState{l} }
+func (l *Log) StartState() LogStartState { return LogStartState{l} }
 
 // SetIsLeader sets the function that reports whether a log with Config.Replicated is the leader.
 // Retention calls it once in each run, without locks.

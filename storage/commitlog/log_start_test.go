@@ -34,7 +34,7 @@ func TestRetentionEstimateHandlesFutureTimestamps(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if retained, err := StartState(l).Retains(0, l.End(), l.End()); err != nil || retained != c.retained {
+		if retained, err := l.StartState().Retains(0, l.End(), l.End()); err != nil || retained != c.retained {
 			t.Errorf("%s: %t, %v", name, retained, err)
 		}
 	}

@@ -96,7 +96,7 @@ func TestMappedBytesStayValidWhileSliceIsHeld(t *testing.T) {
 		},
 		"move": func(t *testing.T, l *Log) error {
 			from, to := l.Dir(), t.TempDir()
-			m := StartMove(l, vfs.OS(), to)
+			m := l.StartMove(vfs.OS(), to)
 			defer m.Close()
 			return m.Complete(t.Context(), Options{FS: vfs.OS(), Dir: to}, func() error { return os.RemoveAll(from) })
 		},

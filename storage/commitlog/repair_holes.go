@@ -16,7 +16,7 @@ import (
 
 // HoleRange returns a range of offsets that spans the log's holes. It is empty if there are none,
 // or after MarkHolesRepaired. It loads the log only if the log has had holes.
-func HoleRange(l *Log) incomplete.Range {
+func (l *Log) HoleRange() incomplete.Range {
 	m := l.Mark()
 	all := m.AllHoles()
 	if all.To <= l.Start() || !m.HasHoles() && l.Load() == nil && l.gaps.holesRepaired.get() >= int64(m.LossPoint.Epoch) {
@@ -27,7 +27,7 @@ func HoleRange(l *Log) incomplete.Range {
 
 // MarkHolesRepaired records that a search of HoleRange has found no hole left, so that the search
 // is not repeated after a restart. The incomplete.LossPoint must remain, for replicas that return later.
-func MarkHolesRepaired(l *Log) error {
+func (l *Log) MarkHolesRepaired() error {
 	if err := l.readyToWrite(); err != nil {
 		return err
 	}

@@ -60,11 +60,11 @@ func TestRepairedHolesStayClearedUntilNextRepair(t *testing.T) {
 	l := openTest(t, disk)
 	for epoch := range int32(2) {
 		err := l.ChangeMark(incomplete.Mark{LossPoint: incomplete.LossPoint{Epoch: 1 + epoch, Holes: holes}}.Merge)
-		before := HoleRange(l)
-		err = errors.Join(err, MarkHolesRepaired(l), l.Close())
+		before := l.HoleRange()
+		err = errors.Join(err, l.MarkHolesRepaired(), l.Close())
 		l = openTest(t, disk)
-		if err != nil || before != holes || !HoleRange(l).Empty() {
-			t.Errorf("the holes %v became %v, %v", before, HoleRange(l), err)
+		if err != nil || before != holes || !l.HoleRange().Empty() {
+			t.Errorf("the holes %v became %v, %v", before, l.HoleRange(), err)
 		}
 	}
 	l.Abandon()

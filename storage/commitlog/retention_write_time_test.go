@@ -80,7 +80,7 @@ func TestRetentionEstimateIgnoresFollowerGracePeriod(t *testing.T) {
 	b := newBackfill(t, fixture.NewDisk(1))
 	b.write(4)
 	b.wantStart(time.Hour, 0)
-	if retained, err := StartState(b.Log).Retains(0, 4, 4); retained || err != nil {
+	if retained, err := b.StartState().Retains(0, 4, 4); retained || err != nil {
 		t.Errorf("the deletion by a leader that wrote earlier would be reported as a loss: %t, %v", retained, err)
 	}
 }
@@ -122,7 +122,7 @@ func TestRestartAndMoveDoNotRenewTheGracePeriod(t *testing.T) {
 	if err := b.disk.MkdirAll(to, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	m := StartMove(b.Log, b.disk, to)
+	m := b.StartMove(b.disk, to)
 	err := m.Complete(t.Context(), Options{FS: b.disk, Dir: to}, func() error { return nil })
 	m.Close()
 	if err != nil {

@@ -30,7 +30,7 @@ const minWriteBack = 32 << 10
 // BeginSharedSync prepares a log for a shared sync: it writes its indexes and epochs. dir is the
 // partition directory in which the caller expects the log. The result is nil if the log needs no
 // sync, or needs Log.Sync: during a truncation, close or move, or if a file cannot be written.
-func BeginSharedSync(l *Log, dir string) *SharedSync {
+func (l *Log) BeginSharedSync(dir string) *SharedSync {
 	if !l.segments.loaded() || !l.syncing.TryLock() {
 		return nil
 	}

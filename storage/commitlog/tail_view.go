@@ -18,7 +18,7 @@ type TailView struct {
 }
 
 // TailFrom returns a view of the batches that contain offsets at or above from.
-func TailFrom(l *Log, from int64) (TailView, error) {
+func (l *Log) TailFrom(from int64) (TailView, error) {
 	if err := l.Load(); err != nil {
 		return TailView{}, err
 	}

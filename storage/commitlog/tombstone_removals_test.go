@@ -163,7 +163,7 @@ func TestInheritedRemovalOffsetSurvivesPowerLossAndMove(t *testing.T) {
 	if err := disk.MkdirAll(moved, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	m := StartMove(l, disk, moved)
+	m := l.StartMove(disk, moved)
 	defer m.Close()
 	err := m.Complete(context.Background(), Options{FS: disk, Dir: moved}, func() error { return nil })
 	if err := errors.Join(err, disk.SyncDir("/other"), disk.SyncDir("/")); err != nil {

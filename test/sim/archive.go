@@ -114,7 +114,7 @@ func (r archiver) restartFollower(start int64) {
 
 func (r archiver) restartAfter(c *archive.Catalog, start int64) error {
 	r.n.w.logf("%s ends at %d, and restarts at the archive's end %d", r, r.log.End(), c.End)
-	err := commitlog.RestartAfterArchive(r.log, int32(r.view.LeaderEpoch), commitlog.ArchivedState{
+	err := r.log.RestartAfterArchive(int32(r.view.LeaderEpoch), commitlog.ArchivedState{
 		Start: max(start, c.Start), End: c.End, Epochs: c.Epochs, Producers: c.Producers,
 	})
 	return r.reloadAfterChange(err)

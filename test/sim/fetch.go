@@ -178,7 +178,7 @@ func (r *replica) serve(to *followerStream, q *followerFetch, waited bool) {
 		return
 	}
 	v := replication.CheckFollowerLogStart(q.Fetch, q.FetchRequest, r.view.Eligible(q.Broker), r.leader.EpochStart(), r.state(),
-		commitlog.StartState(r.log))
+		r.log.StartState())
 	if v.Wait {
 		a.Failure = replication.LeaderUnavailable
 	}
@@ -298,7 +298,7 @@ func (r *replica) applyToLog(a replication.Action, p []byte) bool {
 		}
 		r.setHighWatermark(a.HighWatermark)
 		if err == nil && (a.LogStart > r.log.Start() || a.AgreedStart > r.agreedStart()) {
-			r.raiseStart(func(to int64) error { return commitlog.StartState(r.log).FollowLeader(to, a.AgreedStart) }, a.LogStart)
+			r.raiseStart(func(to int64) error { return r.log.StartState().FollowLeader(to, a.AgreedStart) }, a.LogStart)
 		}
 	case replication.Truncate:
 		r.n.w.logf("%s cuts its log from %d to %d", r, r.log.End(), a.To)

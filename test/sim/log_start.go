@@ -5,14 +5,13 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // This file drives the comparison of log start offsets between replicas. In the product, package
 // replica does this.
 
 func (r *replica) agreedStart() int64 {
-	return commitlog.StartState(r.log).AgreedStart()
+	return r.log.StartState().AgreedStart()
 }
 
 func (r *replica) appliesRetention() bool { return r.leader != nil && r.leader.Confirmed(r.n.mono()) }

@@ -105,7 +105,7 @@ func (n *node) openLog(p part, sameBoot bool) (*replica, error) {
 	}
 	r := &replica{n: n, part: p, log: l, settledAt: n.w.now + 50*time.Millisecond}
 	l.TombstoneRemovals().SetKeepFrom(r.keepFrom)
-	commitlog.StartState(l).SetIsLeader(r.appliesRetention)
+	l.StartState().SetIsLeader(r.appliesRetention)
 	return r, lower(l, l.End())
 }
 
@@ -121,7 +121,7 @@ func (r *replica) String() string {
 func (r *replica) advanceStart(to int64) { r.raiseStart(r.log.AdvanceStart, to) }
 
 func (r *replica) raiseStart(raise func(int64) error, to int64) {
-	err := errors.Join(raise(min(to, r.log.HighWatermark())), commitlog.StartState(r.log).Sync())
+	err := errors.Join(raise(min(to, r.log.HighWatermark())), r.log.StartState().Sync())
 	if err != nil && !isDiskUnwritable(err) {
 		r.n.w.fail("%s: log start %d: %v", r, to, err)
 	}
@@ -182,7 +182,7 @@ func (r *replica) newRole() {
 		archiver{r}.leadOrRepair()
 	case metadata.NoBroker:
 	default:
-		o := replication.FollowerOptions{Self: r.n.id, StartInspector: commitlog.StartState(r.log), HasStore: r.n.w.store != nil}
+		o := replication.FollowerOptions{Self: r.n.id, StartInspector: r.log.StartState(), HasStore: r.n.w.store != nil}
 		r.follower = new(replication.NewFollower(o, r.view))
 		r.fetch()
 	}

@@ -124,13 +124,13 @@ func (c *Coordinator) Sync(ctx context.Context, s SyncRequest) error {
 		if parts[i], err = c.o.Set.ByID(at.Topic, at.Partition); err != nil {
 			return err
 		}
-		if ends[i], err = replica.LeaderProgress(parts[i]); err != nil {
+		if ends[i], err = parts[i].LeaderProgress(); err != nil {
 			return err
 		}
 		parts[i].RequestDurable(ends[i].End)
 	}
 	for i, p := range parts {
-		if err := replica.WaitDurable(ctx, p, ends[i].Epoch, ends[i].End); err != nil {
+		if err := p.WaitDurable(ctx, ends[i].Epoch, ends[i].End); err != nil {
 			return err
 		}
 	}

@@ -67,7 +67,7 @@ func (c *Coordinator) evictOldestProducers(ctx context.Context, logs []replica.L
 	var times []int64
 	for _, l := range logs {
 		idle := evictable(l, math.MaxInt64)
-		commitlog.IdleProducerSet(l.Log).Each(func(id, wroteMs int64) {
+		l.IdleProducerSet().Each(func(id, wroteMs int64) {
 			if idle(id, wroteMs) {
 				times = append(times, wroteMs)
 			}
@@ -76,7 +76,7 @@ func (c *Coordinator) evictOldestProducers(ctx context.Context, logs []replica.L
 	slices.Sort(times)
 	for _, l := range logs {
 		if len(times) > 0 && ctx.Err() == nil {
-			dropped += commitlog.IdleProducerSet(l.Log).Drop(evictable(l, times[min(n, len(times))-1]))
+			dropped += l.IdleProducerSet().Drop(evictable(l, times[min(n, len(times))-1]))
 		}
 	}
 	return dropped

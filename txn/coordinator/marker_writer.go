@@ -226,7 +226,7 @@ func (m *markerWriter) writePartitionMarker(t *metadata.Txn, q MarkerRequest, at
 
 // checkHighWatermarkPassed returns nil if the high watermark has passed offset.
 func checkHighWatermarkPassed(p *replica.Partition, offset int64) error {
-	at, err := replica.LeaderProgress(p)
+	at, err := p.LeaderProgress()
 	if err == nil && at.Committed <= offset {
 		return ErrNotCommitted
 	}

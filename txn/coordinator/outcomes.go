@@ -155,6 +155,6 @@ func (m *markerWriter) Progress(at metadata.TxnPartition) (txn.SyncProgress, boo
 	if err != nil {
 		return txn.SyncProgress{}, false
 	}
-	now, err := replica.LeaderProgress(p)
+	now, err := p.LeaderProgress()
 	return txn.SyncProgress{Epoch: now.Epoch, End: now.End, Synced: now.Synced}, err == nil
 }

@@ -58,7 +58,7 @@ func (c *Coordinator) leadsWithLongestLog(at metadata.TxnPartition) bool {
 	if err != nil {
 		return false
 	}
-	now, err := replica.LeaderProgress(p)
+	now, err := p.LeaderProgress()
 	return err == nil && (now.Matched || c.monotonicNow() >= followerWait)
 }
 

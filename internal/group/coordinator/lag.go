@@ -168,13 +168,13 @@ func (c *Coordinator) MeasureLag(p LagQuery) LagResult {
 	if err != nil {
 		return LagResult{}
 	}
-	at := lag.At(replica.ResumeOffset(part, p.Offset, p.UnseenEpoch), ends.Start, ends.HighWatermark)
+	at := lag.At(part.ResumeOffset(p.Offset, p.UnseenEpoch), ends.Start, ends.HighWatermark)
 	waits := c.skipRetries(p, &at)
 	searchLog(part, &at, ends.Stable)
 	d := LagResult{
 		Known: true, End: at.End, Start: &at.Start, Timestamp: at.Next.Timestamp, Next: &at.Next.Offset,
-		Deferred: waits, OutOfRangeBelow: replica.OutOfRangeBelow(part),
-		Skipped: replica.CountSkippedOffsets(part, p.PassedFrom, p.PassedTo),
+		Deferred: waits, OutOfRangeBelow: part.OutOfRangeBelow(),
+		Skipped: part.CountSkippedOffsets(p.PassedFrom, p.PassedTo),
 	}
 	if p.NewGroup != "" && c.queues != nil {
 		if first, found := c.queues.FirstOffset(part, p.NewGroup, p.UnseenEpoch); found {
@@ -198,7 +198,7 @@ func searchLog(part *replica.Partition, at *lag.Position, stable int64) {
 	txns := abortedTxns{part: part, stable: stable}
 	for size, read := firstRead, 0; at.Searching() && read < lag.SearchBytes; size = laterReads {
 		later := size == laterReads
-		batches, err := replica.PeekBatches(part, at.Next.Offset, size, later)
+		batches, err := part.PeekBatches(at.Next.Offset, size, later)
 		if err != nil || !at.Scan(batches, txns.contain) && later {
 			return
 		}
@@ -223,7 +223,7 @@ func (a *abortedTxns) contain(b batch.Batch) bool {
 	}
 	if offset >= a.listed {
 		a.listed = offset + span
-		a.list, _ = replica.PeekAbortedTxns(a.part, offset, a.listed) // without it, the records count as unread
+		a.list, _ = a.part.PeekAbortedTxns(offset, a.listed) // without it, the records count as unread
 	}
 	return slices.ContainsFunc(a.list, func(t files.AbortedTxn) bool {
 		return t.ProducerID == b.ProducerID() && t.First <= offset && offset <= t.Last

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/group"
 	"github.com/karstlog/karst/internal/util/taskhealth"
 	"github.com/karstlog/karst/internal/util/timeutil"
@@ -55,7 +54,7 @@ func (s *shard) loadOnce(ctx context.Context) error {
 		return err
 	}
 	// This log contains everything that the previous leader acknowledged. Wait until the new high watermark has passed it.
-	if err := replica.WaitCommitted(ctx, s.part, s.epoch, ends.End); err != nil {
+	if err := s.part.WaitCommitted(ctx, s.epoch, ends.End); err != nil {
 		return err
 	}
 	if err := s.c.loading.Acquire(ctx); err != nil {
@@ -65,7 +64,7 @@ func (s *shard) loadOnce(ctx context.Context) error {
 	began := time.Now()
 	l := newLoader(s.c.groups)
 	defer l.reader.Close()
-	if err := replica.ScanCommitted(ctx, s.part, s.epoch, ends.Start, ends.End, s.c.conf.LoadBufferBytes, l.batch); err != nil {
+	if err := s.part.ScanCommitted(ctx, s.epoch, ends.Start, ends.End, s.c.conf.LoadBufferBytes, l.batch); err != nil {
 		return err
 	}
 	s.activate(l.groups)

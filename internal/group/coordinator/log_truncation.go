@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/group"
 )
 
@@ -28,7 +27,7 @@ func (c *Coordinator) fillUnseenEpochs(offsets []group.CommitOffset) {
 		}
 		seen, known := p.LeaderEpoch, sent >= 0 // without a replica, only this bound is known
 		if part, err := c.set.ByID(o.TopicID, o.Partition); err == nil {
-			if epoch, ok := replica.EpochBefore(part, o.Offset); ok || p.Leader == c.self {
+			if epoch, ok := part.EpochBefore(o.Offset); ok || p.Leader == c.self {
 				seen, known = epoch, ok
 			}
 		}
@@ -49,7 +48,7 @@ func (c *Coordinator) ResumeOffset(partition int32, o *group.Offset) int64 {
 		return o.Offset
 	}
 	if part, err := c.set.ByID(o.TopicID, partition); err == nil {
-		if first, ok := replica.FirstOffsetAfterEpoch(part, metadata.LeaderEpoch(o.UnseenEpoch-1)); ok {
+		if first, ok := part.FirstOffsetAfterEpoch(metadata.LeaderEpoch(o.UnseenEpoch - 1)); ok {
 			return min(o.Offset, first)
 		}
 	}

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/group"
 	"github.com/karstlog/karst/internal/group/coordinator"
@@ -164,7 +163,7 @@ func (s *Service) syncOffsets(ctx context.Context, partition int32) error {
 	if err != nil {
 		return err
 	}
-	return replica.WaitDurable(ctx, part, ends.Epoch, ends.HighWatermark)
+	return part.WaitDurable(ctx, ends.Epoch, ends.HighWatermark)
 }
 
 // targetTopic returns the local topic for an offset of the named mirror, or nil if the offset must

@@ -34,7 +34,7 @@ func (h *Handlers) describeSegments(ctx context.Context, c *protocol.Call, q kct
 	}
 	a, count := kctlmsg.Segments{Logs: []kctlmsg.LogSegments{}}, 0
 	for _, l := range logs {
-		ends, sizes, idle, err := commitlog.StartState(l).SegmentStats()
+		ends, sizes, idle, err := l.StartState().SegmentStats()
 		count += len(ends)
 		if count > maxSegments || ctx.Err() != nil {
 			break

@@ -55,7 +55,7 @@ func (l *leader) partition(topic []byte) (*replica.Partition, replica.Ends, erro
 // confirmLeadership checks that no later leader has committed anything. Checking with the followers
 // is fastest. If too few followers are left, it falls back to a barrier on the metadata log.
 func (l *leader) confirmLeadership(ctx context.Context, p *replica.Partition, epoch metadata.LeaderEpoch) error {
-	if !replica.VerifyLeader(p) {
+	if !p.VerifyLeader() {
 		if err := l.o.Barrier(ctx); err != nil {
 			return fmt.Errorf("broker %d cannot confirm that it leads the schemas topic: %w", l.o.Self, err)
 		}
@@ -77,7 +77,7 @@ func (l *leader) page(ctx context.Context, q *wire.PbSchemaRead, buf []byte) (*w
 	if err != nil {
 		return nil, err
 	}
-	removedBelow, removals := replica.CompactionRemovals(p)
+	removedBelow, removals := p.CompactionRemovals()
 	from := q.GetFrom().GetNext()
 	page := &wire.PbSchemaPage{Owned: p.Settings().Topic.Schemas.Owner, Batches: buf}
 	// An unclean election or a mirror may have truncated records that the caller has already read.
@@ -87,7 +87,7 @@ func (l *leader) page(ctx context.Context, q *wire.PbSchemaRead, buf []byte) (*w
 		from, page.Restart = 0, true
 	}
 	next := ends.HighWatermark
-	err = replica.ScanCommitted(ctx, p, ends.Epoch, from, next, scanBytes, func(b batch.Batch) error {
+	err = p.ScanCommitted(ctx, ends.Epoch, from, next, scanBytes, func(b batch.Batch) error {
 		if len(page.Batches) >= pageBytes {
 			next, page.More = b.BaseOffset(), true
 			return errPageFull
@@ -98,7 +98,7 @@ func (l *leader) page(ctx context.Context, q *wire.PbSchemaRead, buf []byte) (*w
 	if err != nil && !page.More {
 		return nil, err
 	}
-	if _, after := replica.CompactionRemovals(p); after != removals {
+	if _, after := p.CompactionRemovals(); after != removals {
 		return nil, errConcurrentChange
 	}
 	page.To = &wire.PbSchemaPosition{Next: next, Epoch: int32(p.EpochAt(next - 1)), Removals: removals}
@@ -202,7 +202,7 @@ func (w *writeAttempt) awaitFullReplay(ctx context.Context, topic []byte) error 
 	w.p, w.epoch = p, ends.Epoch
 	owned := p.Settings().Topic.Schemas.Owner
 	if owned {
-		if err := replica.WaitCommitted(ctx, p, ends.Epoch, ends.End); err != nil {
+		if err := p.WaitCommitted(ctx, ends.Epoch, ends.End); err != nil {
 			return fmt.Errorf("an earlier schema change has not been replicated yet: %w", err)
 		}
 	}
@@ -228,7 +228,7 @@ func (w *writeAttempt) append(ctx context.Context, records ...state.Record) erro
 		return err
 	}
 	w.appended = true
-	if err := replica.WaitCommitted(ctx, w.p, w.epoch, a.Last+1); err != nil {
+	if err := w.p.WaitCommitted(ctx, w.epoch, a.Last+1); err != nil {
 		return fmt.Errorf("the change has not been replicated yet: %w", err)
 	}
 	if a.First != w.base.end { // a producer was admitted just before the topic was adopted

@@ -286,7 +286,7 @@ func (c *ingester) awaitTiering(ctx context.Context) error {
 	window := plan.TieringWindow(&c.local.Settings().Topic, c.o.DataObjectBytes)
 	var woken time.Time
 	for until := time.Now().Add(uploadWait); window > 0 && c.canUpload(); {
-		switch log, err := replica.LeaderLog(c.local, c.epoch); {
+		switch log, err := c.local.LeaderLog(c.epoch); {
 		case err != nil:
 			return errNotReady
 		case log.Size() < window:

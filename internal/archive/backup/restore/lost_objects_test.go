@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/archive"
 	"github.com/karstlog/karst/internal/archive/backup/backupstore"
 	"github.com/karstlog/karst/internal/archive/objstore"
@@ -35,7 +34,7 @@ func (r *testCluster) served(topic string) (all, committed map[int64]string) {
 	r.t.Helper()
 	p := r.leader(topic, 0)
 	_, epoch := p.Leader()
-	log, err := replica.LeaderLog(p, epoch)
+	log, err := p.LeaderLog(epoch)
 	r.must(err)
 	var batches []batch.Batch
 	keep := func(b batch.Batch) error {
@@ -45,7 +44,7 @@ func (r *testCluster) served(topic string) (all, committed map[int64]string) {
 	var aborts batch.AbortFilter
 	if log.LocalStart() > log.Start() {
 		at := storereader.Partition{Store: r.store, ID: metadata.PartitionID{Topic: p.TopicID()}}
-		catalog, err := at.Catalog(r.t.Context(), replica.ArchivePointer(p).Catalog)
+		catalog, err := at.Catalog(r.t.Context(), p.ArchivePointer().Catalog)
 		r.must(err)
 		for _, obj := range catalog.DataObjects {
 			index, err := at.Index(r.t.Context(), obj)

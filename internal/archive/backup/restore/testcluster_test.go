@@ -227,7 +227,7 @@ func (r *testCluster) batches(topic string, index int32) (all []batch.Batch) {
 	r.t.Helper()
 	p := r.leader(topic, index)
 	_, epoch := p.Leader()
-	log, err := replica.LeaderLog(p, epoch)
+	log, err := p.LeaderLog(epoch)
 	r.must(err)
 	for from := log.Start(); from < log.End(); from = all[len(all)-1].NextOffset() {
 		o := commitlog.ReadOptions{From: from, Before: log.End(), MaxBytes: 1 << 20}

@@ -213,7 +213,7 @@ func (p *part) epoch() metadata.LeaderEpoch {
 }
 
 func (p *part) log() commitlog.UploadSource {
-	log, err := replica.LeaderLog(p.Partition, p.epoch())
+	log, err := p.LeaderLog(p.epoch())
 	p.must(err)
 	return log
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/archive"
 	"github.com/karstlog/karst/internal/archive/objstore"
 	"github.com/karstlog/karst/internal/archive/storereader"
@@ -160,7 +159,7 @@ func (j *job) makePlan(ctx context.Context) error {
 	}
 	if j.backupEnd != noBackupEnd {
 		v.End = max(j.backupEnd, v.Start)
-		if err = replica.WaitLocalSync(ctx, v.part, j.epoch, v.End); err == nil {
+		if err = v.part.WaitLocalSync(ctx, j.epoch, v.End); err == nil {
 			err = j.u.measureBacklog(v)
 		}
 		if err == nil {
@@ -175,7 +174,7 @@ func (j *job) makePlan(ctx context.Context) error {
 	}
 	limited, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	if replica.WaitLocalSync(limited, v.part, j.epoch, v.End) != nil {
+	if v.part.WaitLocalSync(limited, j.epoch, v.End) != nil {
 		v.End = min(v.End, v.log.SyncedEnd())
 	}
 	if err = j.u.measureBacklog(v); err == nil {
@@ -201,7 +200,7 @@ func (j *job) applyRetention(ctx context.Context, c *archive.Catalog) error {
 	if start == j.Start || j.plan.FullLog { // the catalog was not read for an upload of the full log
 		return nil
 	}
-	if err := replica.RaiseTieredLogStart(j.part, j.epoch, start); err != nil {
+	if err := j.part.RaiseTieredLogStart(j.epoch, start); err != nil {
 		return err
 	}
 	j.u.o.Logger.Info("log start raised by retention", "topic", j.topic, "partition", j.id.Partition, "offset", start)

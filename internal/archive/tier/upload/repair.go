@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/archive"
 	"github.com/karstlog/karst/internal/archive/storereader"
 	"github.com/karstlog/karst/storage/files"
@@ -46,7 +45,7 @@ func (u *Uploader) Repair(ctx context.Context, m archive.RepairRequest) (repaire
 		_, epoch := p.Leader()
 		return nil, u.runJobs(ctx, job{u: u, id: id, epoch: epoch, backupEnd: noBackupEnd, lost: c.DataObjects})
 	}
-	log, err := replica.ReplicaLog(p)
+	log, err := p.ReplicaLog()
 	if err != nil {
 		return nil, err
 	}

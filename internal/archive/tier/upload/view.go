@@ -98,7 +98,7 @@ func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Part
 	v.SinceUpload, v.SinceReset = history.ages(u.o.Wall())
 	v.UploadTimes = history.uploadTimes
 	v.Pointer = metadata.ArchivesOf(im).Pointer(t.ID, p.Index())
-	if v.log, v.err = replica.LeaderLog(p, e); v.err != nil {
+	if v.log, v.err = p.LeaderLog(e); v.err != nil {
 		return v
 	}
 	// Read LocalStart before Start. If both rise between the two reads, the other order would show

@@ -52,7 +52,7 @@ func (s *Service) Backlog(key share.Key, stored kctlmsg.LagQuery, logEnd int64) 
 	if err != nil || b.DelayMs == 0 || b.Known || b.FirstUndelivered >= logEnd {
 		return b
 	}
-	switch young, found := replica.PeekOffsetForTime(part, s.o.Wall().UnixMilli()-b.DelayMs+1, logEnd); {
+	switch young, found := part.PeekOffsetForTime(s.o.Wall().UnixMilli()-b.DelayMs+1, logEnd); {
 	case !found:
 		b.Delayed = 0
 	case young < b.FirstUndelivered: // a delivered record with a future timestamp hides the result

@@ -130,7 +130,7 @@ func (l *deadLetterWriter) write(ctx context.Context, due []share.Batch) error {
 	}
 	reader := batch.NewReader(0) // NextWithin bounds the memory
 	defer reader.Close()
-	err := replica.ScanCommitted(ctx, l.part, l.epoch, due[0].First, due[len(due)-1].Last+1, chunkBytes, func(b batch.Batch) error {
+	err := l.part.ScanCommitted(ctx, l.epoch, due[0].First, due[len(due)-1].Last+1, chunkBytes, func(b batch.Batch) error {
 		var here []share.Batch
 		for _, d := range due {
 			d.First, d.Last = max(d.First, b.BaseOffset()), min(d.Last, b.LastOffset())
@@ -300,7 +300,7 @@ func (s *Service) appendDeadLetters(ctx context.Context, topic uuid.UUID, partit
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.o.Config.WriteTimeout)
 	defer cancel()
-	return replica.WaitDurable(ctx, part, a.Epoch, a.Last+1)
+	return part.WaitDurable(ctx, a.Epoch, a.Last+1)
 }
 
 // API returns the route that accepts dead-letter records from other brokers on the cluster port.

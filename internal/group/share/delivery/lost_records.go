@@ -55,21 +55,21 @@ func skipUndeliverable(part *replica.Partition, ends replica.Ends, at int64, com
 		end = ends.Stable
 	}
 	for read := 0; at < end && batches > 0 && read < maxSkippedBytes; batches-- {
-		header, err := replica.PeekBatches(part, at, batch.HeaderSize, false)
+		header, err := part.PeekBatches(at, batch.HeaderSize, false)
 		if err != nil || len(header) < batch.HeaderSize || batch.IsLegacy(header) {
 			break
 		}
 		b := batch.Batch(header)
 		var aborted []files.AbortedTxn
 		if committed && b.Transactional() && !b.Control() {
-			if aborted, err = replica.PeekAbortedTxns(part, at, b.NextOffset()); err != nil {
+			if aborted, err = part.PeekAbortedTxns(at, b.NextOffset()); err != nil {
 				break
 			}
 		}
 		if !isUndeliverable(b, aborted) {
 			return at, true
 		}
-		whole, _ := replica.PeekBatches(part, at, 1, true) // after an error, Next fails too
+		whole, _ := part.PeekBatches(at, 1, true) // after an error, Next fails too
 		if b, _, err = batch.Next(whole); err != nil || b.Check() != nil || !isUndeliverable(b, aborted) {
 			break // a corrupt header must not archive records
 		}

@@ -277,7 +277,7 @@ func (q *queue) withoutLostRecords(s share.State) share.State {
 	if s.UnseenEpoch == 0 {
 		return s
 	}
-	if first, ok := replica.FirstOffsetAfterEpoch(q.part, metadata.LeaderEpoch(s.UnseenEpoch-1)); ok {
+	if first, ok := q.part.FirstOffsetAfterEpoch(metadata.LeaderEpoch(s.UnseenEpoch - 1)); ok {
 		return s.Truncated(first)
 	}
 	return s

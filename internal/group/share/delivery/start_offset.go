@@ -32,7 +32,7 @@ func firstOffset(ctx context.Context, part *replica.Partition, ends replica.Ends
 	if conf.ReadCommitted {
 		end = max(ends.Start, ends.Stable)
 	}
-	end = replica.ResumeOffset(part, end, unseen)
+	end = part.ResumeOffset(end, unseen)
 	switch conf.OffsetReset {
 	case "earliest":
 		return ends.Start, nil

@@ -78,10 +78,10 @@ func (s *Store) shard(partition int32) (*shard, error) {
 func (sh *shard) awaitCommit(end, mustSyncEnd int64) error {
 	ctx, cancel := context.WithTimeout(sh.store.ctx, sh.store.o.Config.WriteTimeout)
 	defer cancel()
-	if err := replica.WaitCommitted(ctx, sh.part, sh.epoch, end); err != nil {
+	if err := sh.part.WaitCommitted(ctx, sh.epoch, end); err != nil {
 		return err
 	}
-	return replica.WaitDurable(ctx, sh.part, sh.epoch, mustSyncEnd)
+	return sh.part.WaitDurable(ctx, sh.epoch, mustSyncEnd)
 }
 
 // mustSync reports whether a change creates, resets or deletes a state, or gives it its first start
@@ -231,7 +231,7 @@ func (sh *shard) load() error {
 	updated, corrupt := map[share.Key]bool{}, 0
 	reader := batch.NewReader(maxBatchBytes)
 	defer reader.Close()
-	err = replica.ScanCommitted(sh.store.ctx, sh.part, sh.epoch, ends.Start, ends.End, sh.store.o.Config.LoadBufferBytes, func(b batch.Batch) error {
+	err = sh.part.ScanCommitted(sh.store.ctx, sh.epoch, ends.Start, ends.End, sh.store.o.Config.LoadBufferBytes, func(b batch.Batch) error {
 		if b.Control() || b.RecordCount() == 0 {
 			return nil
 		}
