@@ -18,15 +18,17 @@ const stuckExpiry = 10 * time.Second
 // stuckReaders is the taskhealth.Owner of a partition's reads of lost records.
 type stuckReaders struct{ p *Partition }
 
-func (s stuckReaders) Ended() bool { return s.p.IsRemoved() || s.p.log.Start() > s.p.stuckAt.Load() }
+func (s stuckReaders) Ended() bool {
+	return s.p.IsRemoved() || s.p.log.Start() > s.p.diagnostics.stuckAt.Load()
+}
 
 // reportLostRead records that a read at an offset has encountered lost records. With a nil error,
 // it records that the offset is readable again.
 func (p *Partition) reportLostRead(offset int64, err error) {
 	if err != nil {
-		p.stuckAt.Store(offset)
+		p.diagnostics.stuckAt.Store(offset)
 		err = fmt.Errorf("offset %d: %w", offset, err)
-	} else if p.stuckAt.Load() != offset {
+	} else if p.diagnostics.stuckAt.Load() != offset {
 		return
 	}
 	p.env.failures.Report(taskhealth.Task{

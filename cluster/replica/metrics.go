@@ -129,7 +129,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 			roles[r.name()]++
 			parked += p.ParkedFetches()
 			differing += oneIf(p.Difference() != nil)
-			ahead += oneIf(p.aheadOfLeader.Load() != nil)
+			ahead += oneIf(p.diagnostics.aheadOfLeader.Load() != nil)
 			if p.corruption() != nil {
 				corrupt[c.set.dirs.DirOf(p.topicPartition())]++
 			}

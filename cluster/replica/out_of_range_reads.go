@@ -28,12 +28,12 @@ func (p *Partition) noteOutOfRangeRead(r incomplete.Range) {
 	})
 	if !known {
 		all = slices.Insert(slices.Clone(all), at, r)
-		p.outOfRange.Store(new(all[max(0, len(all)-maxOutOfRangeReads):]))
+		p.diagnostics.outOfRange.Store(new(all[max(0, len(all)-maxOutOfRangeReads):]))
 	}
 }
 
 func (p *Partition) outOfRangeReads() outOfRangeReads {
-	if all := p.outOfRange.Load(); all != nil {
+	if all := p.diagnostics.outOfRange.Load(); all != nil {
 		return *all
 	}
 	return nil

@@ -131,18 +131,8 @@ type Partition struct {
 	confirmedUntil atomic.Int64
 	ackedUnsynced  atomic.Int64 // the end of the last append that did not wait for its sync; see PendingWrites
 
-	appended atomic.Int64 // total bytes appended since the log was opened
-	differs  atomic.Pointer[Difference]
-	// aheadOfLeader is set while this follower keeps committed records that its leader is missing,
-	// instead of truncating them.
-	aheadOfLeader atomic.Pointer[Difference]
-	// stuckAt is the offset at which a read last encountered lost records; see reportLostRead.
-	stuckAt atomic.Int64
-	// throttledRead is nil until karst.replay.bytes.per.second first slows a consumer of this
-	// partition.
-	throttledRead atomic.Pointer[throttledRead]
-	// outOfRange is nil until a read asks for an offset below the log start offset.
-	outOfRange atomic.Pointer[outOfRangeReads]
+	appended    atomic.Int64 // total bytes appended since the log was opened
+	diagnostics diagnostics
 	// savedStart is the log start offset that was last saved on disk. See durableLogStart.
 	savedStart atomic.Int64
 	// maybeUnconfirmed is set if the leadership may be unconfirmed, so that appends must check it
@@ -175,6 +165,24 @@ type Partition struct {
 
 		roleChanged chan struct{} // nil unless a write is held; see checkHold
 	}
+}
+
+// diagnostics holds the problems that a replica has observed, for findings, metrics and consumer lag
+// reports. It is kept only in memory. Its fields are independent of each other, and are accessed
+// without Partition.mu.
+type diagnostics struct {
+	// differs is set while the scrubber has found records that differ from the leader's.
+	differs atomic.Pointer[Difference]
+	// aheadOfLeader is set while this follower keeps committed records that its leader is missing,
+	// instead of truncating them.
+	aheadOfLeader atomic.Pointer[Difference]
+	// stuckAt is the offset at which a read last encountered lost records; see reportLostRead.
+	stuckAt atomic.Int64
+	// throttledRead is nil until karst.replay.bytes.per.second first slows a consumer of this
+	// partition.
+	throttledRead atomic.Pointer[throttledRead]
+	// outOfRange is nil until a read asks for an offset below the log start offset.
+	outOfRange atomic.Pointer[outOfRangeReads]
 }
 
 // env holds the settings, callbacks and queues that all partitions of a Set share.
@@ -356,7 +364,7 @@ func (p *Partition) ApplyRole(m metadata.Partition, peers ...replication.Peer) {
 	var ended *CommitWait
 	var woken []*Waiter
 	if leadershipChanged {
-		p.aheadOfLeader.Store(nil)
+		p.diagnostics.aheadOfLeader.Store(nil)
 		p.maybeUnconfirmed.Store(!p.mu.tail.Verified()) // before the new role allows appends
 		ended = p.mu.commits.take(maxOffset, cmp.Or(next.err, next.notLeaderError()))
 		woken = p.mu.parked.all(nil)

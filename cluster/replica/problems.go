@@ -46,7 +46,7 @@ func (p *Partition) problems() (all []Problem) {
 	if d := p.Difference(); d != nil {
 		add(Problem{Differs: d})
 	}
-	if d := p.aheadOfLeader.Load(); d != nil {
+	if d := p.diagnostics.aheadOfLeader.Load(); d != nil {
 		add(Problem{AheadOfLeader: d})
 	}
 	if e := p.archiveWaitError(); e != nil {

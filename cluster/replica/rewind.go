@@ -47,8 +47,8 @@ func (s *Set) rewind(p *Partition, m metadata.Partition) {
 	} else if before >= 0 {
 		p.readable.Store(p.appended.Load())
 		p.savedStart.Store(min(p.savedStart.Load(), p.log.Start()))
-		if d := p.differs.Load(); d != nil && d.From >= p.log.End() { // the differing records are gone
-			p.differs.CompareAndSwap(d, nil)
+		if d := p.diagnostics.differs.Load(); d != nil && d.From >= p.log.End() { // the differing records are gone
+			p.diagnostics.differs.CompareAndSwap(d, nil)
 		}
 		s.logger.Warn("truncated the log, because the mirrored or restored partition was rewound or the topic was recreated",
 			"topic", p.Topic(), "partition", p.Index(), "from", before, "to", p.log.End())

@@ -133,7 +133,7 @@ func TestRewindClearsDifferenceInTruncatedRecords(t *testing.T) {
 			s.mustIngest(0, keyed(t, offset, "k", "v", 0))
 		}
 		p := s.get("c", 0)
-		p.differs.Store(&Difference{From: 1, To: 3})
+		p.diagnostics.differs.Store(&Difference{From: 1, To: 3})
 		s.apply(s.rewindTo(int64(to)))
 		if got := p.Difference(); (got != nil) != differs {
 			t.Errorf("after a rewind to %d the difference is %+v", to, got)

@@ -58,8 +58,8 @@ func (s *Set) CompareWithLeader(ctx context.Context, l *commitlog.Log, mine comm
 		return
 	}
 	if *same {
-		if d := p.differs.Load(); d != nil && mine.From <= d.From && d.To <= mine.To {
-			p.differs.Store(nil)
+		if d := p.diagnostics.differs.Load(); d != nil && mine.From <= d.From && d.To <= mine.To {
+			p.diagnostics.differs.Store(nil)
 		}
 		return
 	}
@@ -74,7 +74,7 @@ func (s *Set) CompareWithLeader(ctx context.Context, l *commitlog.Log, mine comm
 	if same == nil || *same {
 		return
 	}
-	if p.differs.Swap(&Difference{From: mine.From, To: mine.To, Leader: leader}) == nil {
+	if p.diagnostics.differs.Swap(&Difference{From: mine.From, To: mine.To, Leader: leader}) == nil {
 		s.logger.Error("replica differs from its leader", "topic", tp.Topic, "partition", tp.Partition, "offset", mine.From,
 			"end", mine.To, "broker", leader)
 	}
@@ -124,4 +124,4 @@ func (s *Set) RangeChecksum(ctx context.Context, q ChecksumRequest) (commitlog.R
 }
 
 // Difference returns the range in which the replica was found to differ from its leader, or nil.
-func (p *Partition) Difference() *Difference { return p.differs.Load() }
+func (p *Partition) Difference() *Difference { return p.diagnostics.differs.Load() }

@@ -109,7 +109,7 @@ func (t *CompactedComparer) compareIfDue(ctx context.Context, p *Partition) (com
 	case r.err != nil || ctx.Err() != nil:
 		return last, known
 	case r.leads || !p.isCompacted(): // if this broker now leads, its followers report any difference
-		p.differs.CompareAndSwap(last.difference, nil)
+		p.diagnostics.differs.CompareAndSwap(last.difference, nil)
 		return comparison{}, false
 	case known && last.epoch == r.meta.LeaderEpoch && t.set.env.mono().Sub(last.at) < last.interval,
 		!slices.Contains(r.meta.ISR, t.set.self):
@@ -134,8 +134,8 @@ func (t *CompactedComparer) compareIfDue(ctx context.Context, p *Partition) (com
 	}
 	next.failures, next.part, next.difference = 0, part, d
 	if d == nil {
-		p.differs.CompareAndSwap(last.difference, nil)
-	} else if p.differs.Swap(d) == nil {
+		p.diagnostics.differs.CompareAndSwap(last.difference, nil)
+	} else if p.diagnostics.differs.Swap(d) == nil {
 		t.set.logger.Error("replica differs from its leader", "topic", p.Topic(), "partition", p.Index(),
 			"offset", d.From, "end", d.To, "broker", d.Leader, "reason", d.Reason)
 	}

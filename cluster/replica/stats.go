@@ -115,15 +115,15 @@ type throttledRead struct {
 
 // NoteThrottled records that karst.replay.bytes.per.second holds back a fetch from an offset.
 func (p *Partition) NoteThrottled(offset int64) {
-	last, now := p.throttledRead.Load(), p.env.mono()
+	last, now := p.diagnostics.throttledRead.Load(), p.env.mono()
 	if last == nil || offset >= last.offset || now.Sub(last.at) > throttledFor/2 {
-		p.throttledRead.Store(&throttledRead{offset, now})
+		p.diagnostics.throttledRead.Store(&throttledRead{offset, now})
 	}
 }
 
 // throttledBelow returns the offset below which consumers are being throttled, or 0 if none is.
 func (p *Partition) throttledBelow() int64 {
-	if last := p.throttledRead.Load(); last != nil && p.env.mono().Sub(last.at) < throttledFor {
+	if last := p.diagnostics.throttledRead.Load(); last != nil && p.env.mono().Sub(last.at) < throttledFor {
 		return last.offset + 1
 	}
 	return 0
