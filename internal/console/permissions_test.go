@@ -329,7 +329,7 @@ func (row permissionRow) try(t *testing.T, what string, as func(user string) (in
 	switch row.needs {
 	case "nothing":
 		want = map[string]int{"": admitted, "nobody": admitted}
-	case "login":
+	case "authentication":
 		want["nobody"] = admitted
 	case "cluster port":
 		want = map[string]int{"": 401, "nobody": 401, "ops": 401}
