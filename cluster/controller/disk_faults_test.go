@@ -79,7 +79,7 @@ func TestNewPartitionsAvoidBrokersThatCannotWrite(t *testing.T) {
 func TestUnservableLogCountsAsReportedButIsNotElected(t *testing.T) {
 	s := threeBrokers(t)
 	for _, id := range []string{"id=1", "id=2", "id=3"} {
-		s.line("brokers", []string{id, "life=2"}) // with unverified logs
+		s.line("brokers", []string{id, "incarnation=2"}) // with unverified logs
 	}
 	v := s.view()
 	topic, _ := s.im.Topic("t")
@@ -110,7 +110,7 @@ func TestEmptyLogsAreElectedUnlessTheirDisksAreNew(t *testing.T) {
 	s := threeBrokers(t)
 	s.line("decide", []string{"fence", "2"})
 	for _, id := range []string{"id=1", "id=2", "id=3"} {
-		s.line("brokers", []string{id, "life=2"}) // with unverified logs
+		s.line("brokers", []string{id, "incarnation=2"}) // with unverified logs
 	}
 	v := s.view()
 	topic, _ := s.im.Topic("t")

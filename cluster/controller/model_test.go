@@ -212,7 +212,7 @@ func (w *model) step() {
 	n := int32(rapid.IntRange(0, partitions-1).Draw(w.t, "partition"))
 	switch rapid.SampledFrom([]string{
 		"produce", "produce", "isr", "isr", "fence", "return", "return", "lose", "repair", "repair", "drain", "reassign", "cancel", "prefer",
-		"bar", "late", "give-up", "elect", "recover", "power", "lose",
+		"bar", "late", "resign", "elect", "recover", "power", "lose",
 	}).Draw(w.t, "step") {
 	case "produce":
 		w.produce()
@@ -273,7 +273,7 @@ func (w *model) step() {
 			w.late = w.late[1:]
 			_ = w.apply(c)
 		}
-	case "give-up":
+	case "resign":
 		if c, ok := v.Resign(id, TopicPartition{"t", n}); ok {
 			w.change(c, nil)
 		}

@@ -81,7 +81,7 @@ func (s *script) line(cmd string, words []string) string {
 		return "ok"
 	case "brokers":
 		s.apply(metadata.RegisterBroker{Broker: metadata.Broker{
-			ID: metadata.BrokerID(num("id", 0)), Incarnation: uuid.UUID{byte(num("life", 1))}, Rack: fields["rack"], Fenced: slices.Contains(bare, "fenced"),
+			ID: metadata.BrokerID(num("id", 0)), Incarnation: uuid.UUID{byte(num("incarnation", 1))}, Rack: fields["rack"], Fenced: slices.Contains(bare, "fenced"),
 		}})
 		return "ok"
 	case "create":
@@ -148,7 +148,7 @@ func (s *script) decide(bare []string, fields map[string]string) string {
 		var stuck []TopicPartition
 		c, stuck, err = v.Drain(metadata.BrokerID(number(bare[1])), true)
 		note = fmt.Sprintf("stuck %v ", stuck)
-	case "give-up":
+	case "resign":
 		ch, ok := v.Resign(metadata.BrokerID(number(bare[1])), part)
 		if !ok {
 			return "nothing"
@@ -205,7 +205,7 @@ func (s *script) decide(bare []string, fields map[string]string) string {
 	before := s.im
 	s.index++
 	if s.im, _, err = before.Apply(s.index, c); err != nil {
-		return "refused: " + describeError(err)
+		return "rejected: " + describeError(err)
 	}
 	return strings.TrimSpace(note + s.changed(before))
 }

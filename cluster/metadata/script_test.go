@@ -72,7 +72,7 @@ func (s *script) apply(t *testing.T, line string) string {
 	}
 	if err != nil {
 		if im.Checksum() != before.Checksum() || !delta.IsEmpty() {
-			t.Errorf("%q was refused and changed something", line)
+			t.Errorf("%q was rejected and changed something", line)
 		}
 		return fmt.Sprintf("%d %s: %v", s.index, strings.TrimPrefix(fmt.Sprintf("%T", err), "*metadata."), err)
 	}
@@ -198,12 +198,12 @@ func parseCommand(t *testing.T, line string) Command {
 			b.Endpoints = []Endpoint{{"PLAINTEXT", host, 9092, "PLAINTEXT"}}
 		}
 		c := RegisterBroker{Broker: b, Fsync: slices.Contains(bare, "fsync")}
-		for _, start := range parseReplicas(t, fields["starts"]) {
-			for _, n := range start {
+		for _, known := range parseReplicas(t, fields["known"]) {
+			for _, n := range known {
 				c.KnownIncarnations = append(c.KnownIncarnations, uuid.UUID{0: byte(n)})
 			}
 		}
-		c.Completeness = map[string]LogCompleteness{"": CompletenessUnknown, "full": CompletenessFull, "synced": CompletenessSynced}[fields["proof"]]
+		c.Completeness = map[string]LogCompleteness{"": CompletenessUnknown, "full": CompletenessFull, "synced": CompletenessSynced}[fields["completeness"]]
 		return c
 	case "create":
 		c := CreateTopic{ID: id, Partitions: parseReplicas(t, fields["partitions"]), LeaderEpoch: LeaderEpoch(num("epoch"))}
@@ -229,7 +229,7 @@ func parseCommand(t *testing.T, line string) Command {
 		return DrainBroker{ID: BrokerID(num("broker")), Incarnation: incarnation, Draining: !slices.Contains(bare, "no")}
 	case "unregister":
 		return UnregisterBroker{BrokerID(num("broker")), incarnation}
-	case "allot":
+	case "reserve":
 		c := ReserveBrokerID{Request: id, Want: NoBroker}
 		if fields["want"] != "" {
 			c.Want = BrokerID(num("want"))
@@ -248,7 +248,7 @@ func parseCommand(t *testing.T, line string) Command {
 	return nil
 }
 
-// parseChange reads "partition=0 epoch=1 version=2 leader=3 isr=3,1:2 elr=.. replicas=.. bar=2", a member as broker:incarnation.
+// parseChange reads "partition=0 epoch=1 version=2 leader=3 isr=3,1:2 elr=.. replicas=.. min-isr=2", a member as broker:incarnation.
 func parseChange(t *testing.T, topic uuid.UUID, fields map[string]string, bare []string) PartitionChange {
 	num := func(name string) int32 {
 		n, err := strconv.ParseInt("0"+strings.TrimPrefix(fields[name], "-"), 10, 32)
@@ -269,7 +269,7 @@ func parseChange(t *testing.T, topic uuid.UUID, fields map[string]string, bare [
 	c := PartitionChange{
 		TopicID: topic, Partition: num("partition"), LeaderEpoch: LeaderEpoch(num("epoch")), PartitionEpoch: PartitionEpoch(num("version")),
 		Leader: BrokerID(num("leader")), NewEpoch: slices.Contains(bare, "new-epoch"), ELR: list("elr"), Replicas: list("replicas"),
-		Adding: list("adding"), Removing: list("removing"), MinInsync: num("bar"),
+		Adding: list("adding"), Removing: list("removing"), MinInsync: num("min-isr"),
 		Kind: map[string]ChangeKind{"": ChangeClean, "recovered": ChangeRecovered, "unclean": ChangeUnclean}[fields["kind"]],
 	}
 	for m := range strings.SplitSeq(fields["isr"], ",") {
@@ -385,7 +385,7 @@ func show(im *Image) string {
 		}
 	}
 	for _, a := range im.reservations {
-		fmt.Fprintf(&b, "allotted %d to %d\n", a.id, a.request[15])
+		fmt.Fprintf(&b, "reserved %d for %d\n", a.id, a.request[15])
 	}
 	for t := range im.Topics() {
 		fmt.Fprintf(&b, "topic %s id=%d\n", t.Name, t.ID[15])
@@ -393,7 +393,7 @@ func show(im *Image) string {
 			fmt.Fprintf(&b, "  %d replicas=%v isr=%v leader=%d leader-epoch=%d partition-epoch=%d\n", i, p.Replicas, p.ISR, p.Leader,
 				p.LeaderEpoch, p.PartitionEpoch)
 			if len(p.ELR)+len(p.Adding)+len(p.Removing)+len(p.LastKnown) > 0 || p.Unverified {
-				fmt.Fprintf(&b, "    elr=%v adding=%v removing=%v last-known=%v unproven=%v\n", p.ELR, p.Adding, p.Removing, p.LastKnown, p.Unverified)
+				fmt.Fprintf(&b, "    elr=%v adding=%v removing=%v last-known=%v unverified=%v\n", p.ELR, p.Adding, p.Removing, p.LastKnown, p.Unverified)
 			}
 		}
 	}

@@ -27,12 +27,12 @@ import (
 //   - pass DURATION, and tick
 //   - image isr [replicas] [min], which raises the partition epoch
 //   - broker id [incarnation] [joins=false]
-//   - answer OUTCOME, where OUTCOME is an outcome label of karst_replica_isr_proposals_total
+//   - outcome applied|rejected|unknown, which completes the pending proposal
 //   - state
 //
 // For verification and confirmation, lead also accepts elr and unverified=true, with a log of epoch
 // 4. fetch accepts age, the seconds since it was sent (with slow=true it arrives only now), or
-// polls=true for a session that stays active. "ask from end [last] [hw]" is a first fetch, which
+// polls=true for a session that stays active. "first-fetch from end [last] [hw]" is a fetch that
 // ValidateFetch checks. There are also "left from" and "status".
 //
 // For unconfirmed leaderships, "pause DURATION" is pass with the process stopped, "controller" is
@@ -41,7 +41,7 @@ import (
 //
 // ISR membership depends on time lag; a replica that lost its disk must catch up again.
 func TestLeader(t *testing.T) {
-	for _, name := range []string{"leader", "verify", "confirm", "doubt"} {
+	for _, name := range []string{"leader", "verify", "confirm", "unconfirmed"} {
 		t.Run(name, func(t *testing.T) { runScripts(t, "testdata/"+name) })
 	}
 }
@@ -85,8 +85,8 @@ func (s *leaderScript) step(t *testing.T, d *datadriven.TestData, line string) {
 		s.recordHighWatermark(s.l.Appended(s.l.end, int64(a.int("synced", int(s.l.end)))))
 	case "fetch":
 		s.recordEffects(s.l.Fetched(s.fetch(a), s.now))
-	case "ask":
-		s.ask(a)
+	case "first-fetch":
+		s.firstFetch(a)
 	case "left":
 		f := s.l.follower(metadata.BrokerID(a.int("from", 0)))
 		s.l.FollowerLeft(f.broker, f.session)
@@ -94,7 +94,7 @@ func (s *leaderScript) step(t *testing.T, d *datadriven.TestData, line string) {
 		fmt.Fprintf(&s.out, "appends=%v confirmed=%v just-now=%v\n", !s.l.Verifying(s.now), s.l.Confirmed(s.now), s.l.ConfirmedSince(s.now))
 	case "check":
 		st := s.l.CheckLeadership(s.evidence, s.now)
-		fmt.Fprintf(&s.out, "doubt=%s lapsed=%v appends=%v ask=%v\n", st.Reason, st.Expired, st.AllowsAppends(), st.NeedsController)
+		fmt.Fprintf(&s.out, "unconfirmed=%s expired=%v appends=%v needs-controller=%v\n", st.Reason, st.Expired, st.AllowsAppends(), st.NeedsController)
 	case "controller":
 		s.evidence = LeaseState{Confirmed: s.now, LastControllerContact: s.now}
 		s.l.ControllerConfirmed(s.now)
@@ -125,8 +125,8 @@ func (s *leaderScript) step(t *testing.T, d *datadriven.TestData, line string) {
 	case "broker":
 		s.broker(a)
 		s.recordEffects(s.l.Update(s.view, s.now))
-	case "answer":
-		o := map[string]ProposalOutcome{"applied": ProposalApplied, "refused": ProposalRejected, "unknown": ProposalUncertain}[rest]
+	case "outcome":
+		o := map[string]ProposalOutcome{"applied": ProposalApplied, "rejected": ProposalRejected, "unknown": ProposalUncertain}[rest]
 		p := s.pending
 		s.pending = nil
 		s.recordEffects(s.l.ProposalDone(p, o, s.now))
@@ -184,7 +184,7 @@ func (s *leaderScript) fetch(a args) Fetch {
 // LastContact makes the script a session that keeps fetching.
 func (s *leaderScript) LastContact() Contact { return Contact{s.now, s.now} }
 
-func (s *leaderScript) ask(a args) {
+func (s *leaderScript) firstFetch(a args) {
 	x := s.fetch(a)
 	q := FetchRequest{From: x.End, LastEpoch: metadata.LeaderEpoch(a.int("last", 4)), Epoch: s.view.LeaderEpoch}
 	log := LeaderLog{End: s.l.end, EndOf: func(metadata.LeaderEpoch) EpochEnd { return EpochEnd{4, s.l.epochStart} }}
@@ -238,7 +238,7 @@ func (s *leaderScript) recordEffects(e Effects) {
 		}
 	}
 	if to := e.Propose.Successor; to != nil {
-		fmt.Fprintf(&s.out, "hand over to %d: ", to.Broker)
+		fmt.Fprintf(&s.out, "transfer to %d: ", to.Broker)
 	}
 	fmt.Fprintf(&s.out, "propose isr=%s epoch=%d\n", strings.Join(ids, ","), e.Propose.PartitionEpoch)
 }
