@@ -216,7 +216,8 @@ func (x *PbTxn) GetVersion() int32 {
 	return 0
 }
 
-// PbTxnCommand is a change of one transactional id that stands at a revision, 0 for one that is not there.
+// PbTxnCommand changes one transactional id if it is at the given revision. Revision 0 means that
+// the id does not exist.
 type PbTxnCommand struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Id       string                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`

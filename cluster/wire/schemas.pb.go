@@ -23,12 +23,12 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// How far a broker's copy has read the topic.
+// PbSchemaPosition is how far a broker's cache has read the topic.
 type PbSchemaPosition struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Next          int64                  `protobuf:"varint,1,opt,name=next" json:"next,omitempty"`         // the offset to go on from
+	Next          int64                  `protobuf:"varint,1,opt,name=next" json:"next,omitempty"`         // the next offset to read
 	Epoch         int32                  `protobuf:"varint,2,opt,name=epoch" json:"epoch,omitempty"`       // of the record before it
-	Removals      int64                  `protobuf:"varint,3,opt,name=removals" json:"removals,omitempty"` // the version of the leader's removals of tombstones at that time
+	Removals      int64                  `protobuf:"varint,3,opt,name=removals" json:"removals,omitempty"` // the leader's version of tombstone removals at that time
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -88,7 +88,7 @@ type PbSchemaRead struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
 	From          *PbSchemaPosition      `protobuf:"bytes,2,opt,name=from" json:"from,omitempty"`
-	Strict        bool                   `protobuf:"varint,3,opt,name=strict" json:"strict,omitempty"` // the leader first proves that it has no successor
+	Strict        bool                   `protobuf:"varint,3,opt,name=strict" json:"strict,omitempty"` // the leader first confirms that it is still the leader
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -147,7 +147,7 @@ func (x *PbSchemaRead) GetStrict() bool {
 type PbSchemaPage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Failure       string                 `protobuf:"bytes,1,opt,name=failure" json:"failure,omitempty"`
-	Restart       bool                   `protobuf:"varint,2,opt,name=restart" json:"restart,omitempty"` // the copy is of no use: the batches begin at the start of the log
+	Restart       bool                   `protobuf:"varint,2,opt,name=restart" json:"restart,omitempty"` // the cache is invalid: the batches begin at the start of the log
 	Batches       []byte                 `protobuf:"bytes,3,opt,name=batches" json:"batches,omitempty"`
 	To            *PbSchemaPosition      `protobuf:"bytes,4,opt,name=to" json:"to,omitempty"`
 	More          bool                   `protobuf:"varint,5,opt,name=more" json:"more,omitempty"`
