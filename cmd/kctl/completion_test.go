@@ -70,7 +70,7 @@ func TestBashCompletionPassesNamesOnUnchanged(t *testing.T) {
 		{`group describe "a'"`, `''`, ``, `"a';touch ran"`, `|`},
 		{`topic create t -c ret`, `ret`, `topic|create|t|-c|ret|`, `retention.ms=`, `retention.ms=|`},
 	} {
-		cmd := exec.Command("bash", "-c", `enable -n compopt 2>/dev/null # bash 3.2 lacks it
+		cmd := exec.Command("bash", "-c", `enable -n compopt 2>/dev/null # bash 3.2 does not have it
 			kctl() { shift; printf '%s|' "$@" >asked; printf '%s\tmeaning\n' `+c.names+`; }
 			: >asked
 			eval "$1"

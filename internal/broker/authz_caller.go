@@ -26,8 +26,10 @@ func (c Caller) May(op acl.Operation, t acl.ResourceType, name string) bool {
 	return c.authz.allows(c.call, op, t, name)
 }
 
-// Sees reports whether the caller may describe a resource.
-func (c Caller) Sees(t acl.ResourceType, name string) bool { return c.May(acl.Describe, t, name) }
+// MayDescribe reports whether the caller may describe a resource.
+func (c Caller) MayDescribe(t acl.ResourceType, name string) bool {
+	return c.May(acl.Describe, t, name)
+}
 
 // Denied reports whether an ACL denies a permission, as opposed to none allowing it.
 func (c Caller) Denied(op acl.Operation, t acl.ResourceType, name string) bool {

@@ -37,18 +37,18 @@ func (c *fakeCluster) wantRetentionNotes(start int64, rejects bool, want ...stri
 }
 
 func TestFailbackWithStricterRetentionNeedsConfirmation(t *testing.T) {
-	const compact, plain, doubt = "cleanup.policy=compact", "cleanup.policy=delete", "compaction in this cluster may have removed"
+	const compact, plain, caveat = "cleanup.policy=compact", "cleanup.policy=delete", "compaction in this cluster may have removed"
 	failedBackPrimary(t, plain, "", "", "").wantRetentionNotes(3, false)
 	failedBackPrimary(t, compact, "retention.ms=5", "", "").wantRetentionNotes(3, false)
-	failedBackPrimary(t, "", compact, plain, "").wantRetentionNotes(0, true, doubt)
+	failedBackPrimary(t, "", compact, plain, "").wantRetentionNotes(0, true, caveat)
 
 	for _, corrected := range []string{"", plain} {
 		main := failedBackPrimary(t, "", compact, "", corrected)
 		main.wantRetentionNotes(0, true, "-c retention.ms=-1` against this cluster before the cutover; compaction in this cluster may already have removed")
 		main.alter(plain + " retention.ms=-1")
-		main.wantRetentionNotes(0, true, doubt)
+		main.wantRetentionNotes(0, true, caveat)
 	}
-	failedBackPrimary(t, plain+" retention.ms=-1", compact, "", plain).wantRetentionNotes(0, true, doubt)
+	failedBackPrimary(t, plain+" retention.ms=-1", compact, "", plain).wantRetentionNotes(0, true, caveat)
 
 	for mistake, advice := range map[string]string{
 		"retention.ms=5": "retention.ms=604800000", "retention.bytes=1": "retention.bytes=-1",

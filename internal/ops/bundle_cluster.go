@@ -20,7 +20,7 @@ import (
 // makes only its own parts fail.
 func (c Client) BundleCluster(ctx context.Context, b *Bundle, s *health.Snapshot) {
 	first := *s
-	first.Later, first.Nodes = nil, maps.Clone(s.Nodes)
+	first.Recheck, first.Nodes = nil, maps.Clone(s.Nodes)
 	for id, n := range first.Nodes {
 		n.Refusals = nil // they contain user names
 		first.Nodes[id] = n
@@ -28,7 +28,7 @@ func (c Client) BundleCluster(ctx context.Context, b *Bundle, s *health.Snapshot
 	AddPart(b, "cluster.json", "brokers, quorum, disks, partitions, log problems", first, nil)
 	b.Missing = append(b.Missing, s.Gaps...)
 	for _, m := range s.Members() {
-		why, silent := s.Silent[m.ID]
+		why, silent := s.LogErrors[m.ID]
 		if !m.Responded {
 			b.Missing = append(b.Missing, health.DataGap{What: health.BrokerSubject(m.ID), Why: m.State})
 		} else if silent {

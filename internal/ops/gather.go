@@ -129,7 +129,7 @@ func (f topicFailures) add(topic string, code int16) {
 	}
 }
 
-// Recheck gathers a second snapshot into s.Later if a check needs one to rule out a transient
+// Recheck gathers a second snapshot into s.Recheck if a check needs one to rule out a transient
 // problem. That takes up to two seconds and another Survey. If it fails, the checks use the first
 // snapshot, which gets a health.DataGap.
 func (c Client) Recheck(ctx context.Context, s *health.Snapshot, checks []health.Check) {
@@ -145,7 +145,7 @@ func (c Client) Recheck(ctx context.Context, s *health.Snapshot, checks []health
 		cluster, err = c.Survey(ctx)
 	}
 	if err == nil {
-		s.Later, err = c.Gather(ctx, cluster, health.WithoutGroupChecks(checks))
+		s.Recheck, err = c.Gather(ctx, cluster, health.WithoutGroupChecks(checks))
 	}
 	if err != nil {
 		s.Gaps = append(s.Gaps, GapOf("what only a second look shows", err))
@@ -334,10 +334,10 @@ func (c Client) gatherLogs(ctx context.Context, s *health.Snapshot) {
 		logs, err := kctlmsg.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), kctlmsg.Empty{})
 		return logs, cmp.Or(err, logs.Err())
 	})
-	s.Silent = map[int32]string{}
+	s.LogErrors = map[int32]string{}
 	for i, id := range ids {
 		if errs[i] != nil {
-			s.Silent[id] = operr.Text(errs[i])
+			s.LogErrors[id] = operr.Text(errs[i])
 			continue
 		}
 		s.Logs = append(s.Logs, responses[i])

@@ -63,7 +63,7 @@ func gatherLargest(ctx context.Context, c Client, s *health.Snapshot, checks []h
 	for i, a := range responses {
 		disks[i].Largest = a.Logs
 	}
-	s.Crowded = disks
+	s.LowSpace = disks
 	more := health.Snapshot{Cluster: s.Cluster, Live: s.Live}
 	if len(s.Live) == 0 && c.gatherTopics(ctx, &more) == nil {
 		s.Topics = more.Topics

@@ -25,7 +25,7 @@ func (b *Balancer) APIs(w *kctlmsg.Workers, guard *broker.Authorizer) []protocol
 			return b.describe(ctx)
 		}
 		who := guard.Caller(c)
-		return b.measuredInputs(ctx, func(topic string) bool { return who.Sees(acl.Topic, topic) })
+		return b.measuredInputs(ctx, func(topic string) bool { return who.MayDescribe(acl.Topic, topic) })
 	}
 	return []protocol.API{
 		kctlmsg.StartReassignments.Queue(w, kctlmsg.ReassignResponse{Failure: busy}, b.startReassignments),

@@ -90,7 +90,7 @@ func (h *Handlers) DescribeArchive(q kctlmsg.ArchiveRequest) (a kctlmsg.ArchiveS
 func (h *Handlers) describeArchive(_ context.Context, c *protocol.Call, q kctlmsg.ArchiveRequest) kctlmsg.ArchiveStatus {
 	who := h.o.Authorizer.Caller(c)
 	a := h.DescribeArchive(q)
-	if q.Topic != "" && !who.Sees(acl.Topic, q.Topic) {
+	if q.Topic != "" && !who.MayDescribe(acl.Topic, q.Topic) {
 		a.Topics = nil // an entry would reveal that the topic exists
 	}
 	hideArchive(&a, who)

@@ -23,7 +23,7 @@ func failingParts(failures *taskhealth.Tracker, visible func(taskhealth.Task) bo
 			}
 			if e, ok := errors.AsType[taskhealth.TopicDetailError](s.Err); ok && who != nil {
 				p.Reason = e.TextFor(func(topic string) bool {
-					sees := who.Sees(acl.Topic, topic)
+					sees := who.MayDescribe(acl.Topic, topic)
 					if sees {
 						p.Names.Topics = append(p.Names.Topics, topic)
 					}
@@ -46,12 +46,12 @@ func maySeeFailure(who caller, w taskhealth.Task) bool {
 	switch {
 	case isVisibleToAll(w):
 		return true
-	case w.Group != "" && !who.Sees(acl.Group, w.Group):
+	case w.Group != "" && !who.MayDescribe(acl.Group, w.Group):
 		return false
-	case w.Kind == taskhealth.TxnIDs && !who.Sees(acl.TransactionalID, w.Name):
+	case w.Kind == taskhealth.TxnIDs && !who.MayDescribe(acl.TransactionalID, w.Name):
 		return false
 	case w.Topic != "":
-		return who.Sees(acl.Topic, w.Topic)
+		return who.MayDescribe(acl.Topic, w.Topic)
 	}
 	return who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
 }

@@ -45,7 +45,7 @@ func (h *Handlers) listDeleted(ctx context.Context, c *protocol.Call, q kctlmsg.
 	a.Unresponsive = reasonsOf(silent)
 	who, now := h.o.Authorizer.Caller(c), h.o.Wall()
 	for _, t := range topics {
-		if who.Sees(acl.Topic, t.Name) {
+		if who.MayDescribe(acl.Topic, t.Name) {
 			a.Topics = append(a.Topics, kctlmsg.DeletedTopic{
 				Name: t.Name, ID: t.ID.String(), Partitions: len(t.Logs), Replicas: t.ReplicationFactor,
 				Bytes: t.Bytes(), DeletedMs: t.Deleted.UnixMilli(), ExpiresMs: now.Add(t.TimeLeft()).UnixMilli(),
@@ -82,13 +82,13 @@ func (h *Handlers) undelete(ctx context.Context, c *protocol.Call, q kctlmsg.Und
 			ID: q.ID, Topic: q.Topic.Name, Deleted: q.Topic.ID, As: q.As, Partial: q.Partial, DryRun: q.DryRun,
 		})
 		visible := func(groups []string) []string {
-			return slices.DeleteFunc(slices.Clone(groups), func(id string) bool { return !who.Sees(acl.Group, id) })
+			return slices.DeleteFunc(slices.Clone(groups), func(id string) bool { return !who.MayDescribe(acl.Group, id) })
 		}
 		a.Groups = visible(a.Groups)
 		if stale, ok := errors.AsType[restore.StaleGroupsError](err); ok {
 			err = restore.StaleGroupsError{Topic: stale.Topic, Groups: visible(stale.Groups)}
 		}
-		if err == nil && q.As != "" && who.Sees(acl.Cluster, acl.ClusterName) { // DescribeAcls needs the same permission
+		if err == nil && q.As != "" && who.MayDescribe(acl.Cluster, acl.ClusterName) { // DescribeAcls needs the same permission
 			a.NewReaders = h.o.Authorizer.NewReaders(q.Topic.Name, q.As)
 		}
 	}

@@ -121,7 +121,7 @@ func (h *Handlers) GroupLagsAPI(
 	serve := func(ctx context.Context, c *protocol.Call, q kctlmsg.LagsRequest) kctlmsg.Lags {
 		who := h.o.Authorizer.Caller(c)
 		sees := func(kind acl.ResourceType) func(string) bool {
-			return func(name string) bool { return who.Sees(kind, name) }
+			return func(name string) bool { return who.MayDescribe(kind, name) }
 		}
 		a := measure(ctx, q, sees(acl.Group), sees(acl.Topic))
 		for i, p := range a.Progress {

@@ -60,13 +60,13 @@ func (h *Handlers) mirrorOrigins(ctx context.Context, c *protocol.Call, q kctlms
 		return kctlmsg.Origins{Failure: broker.KctlFailure(err)}
 	}
 	origins, who := mirror.OriginsForRequest(h.o.Quorum.Image(), q), h.o.Authorizer.Caller(c)
-	isHidden := func(t kctlmsg.OriginTopic) bool { return !who.Sees(acl.Topic, t.Name) }
+	isHidden := func(t kctlmsg.OriginTopic) bool { return !who.MayDescribe(acl.Topic, t.Name) }
 	if slices.ContainsFunc(origins.Topics, isHidden) { // the filters may name such a topic
 		origins.Topics, origins.Filters = slices.DeleteFunc(origins.Topics, isHidden), nil
 	}
 	for i, t := range origins.Topics {
 		origins.Topics[i].Groups = slices.DeleteFunc(slices.Clone(t.Groups), func(group string) bool {
-			return !who.Sees(acl.Group, group)
+			return !who.MayDescribe(acl.Group, group)
 		})
 	}
 	if !who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) {
@@ -116,7 +116,7 @@ func (h *Handlers) rollBackMirror(ctx context.Context, q kctlmsg.FailbackRequest
 func hideMirror(m *kctlmsg.Mirror, who caller) {
 	hides := false
 	for i, t := range m.Topics {
-		if !who.Sees(acl.Topic, t.Name) {
+		if !who.MayDescribe(acl.Topic, t.Name) {
 			hides = true
 			m.Topics[i] = kctlmsg.MirrorTopic{
 				Name: kctlmsg.HiddenName, State: t.State, MirrorLag: t.MirrorLag, LateRecords: t.LateRecords,
@@ -125,13 +125,13 @@ func hideMirror(m *kctlmsg.Mirror, who caller) {
 		}
 	}
 	for i, name := range m.LateTopics {
-		if !who.Sees(acl.Topic, name) {
+		if !who.MayDescribe(acl.Topic, name) {
 			m.LateTopics[i] = kctlmsg.HiddenName
 		}
 	}
 	for _, notes := range [][]kctlmsg.MirrorNote{m.Waiting, m.Skipped, m.MissingPermissions} {
 		for i, n := range notes {
-			if n.Topic != "" && !who.Sees(acl.Topic, n.Topic) || n.Group != "" && !who.Sees(acl.Group, n.Group) ||
+			if n.Topic != "" && !who.MayDescribe(acl.Topic, n.Topic) || n.Group != "" && !who.MayDescribe(acl.Group, n.Group) ||
 				hides && n.Kind == kctlmsg.NoteFreezeFailed { // its advice can name any topic
 				notes[i] = kctlmsg.MirrorNote{Text: "details are hidden because you are not authorized to describe " +
 					"the topic or group"}
@@ -172,7 +172,7 @@ func (h *Handlers) compareMirror(ctx context.Context, c *protocol.Call, q kctlms
 // hideMissing empties the entries with names that the caller's ACLs hide. It never returns nil.
 func hideMissing(all []kctlmsg.MissingItem, who caller) []kctlmsg.MissingItem {
 	hides := func(t acl.ResourceType, names []string) bool {
-		return slices.ContainsFunc(names, func(name string) bool { return !who.Sees(t, name) })
+		return slices.ContainsFunc(names, func(name string) bool { return !who.MayDescribe(t, name) })
 	}
 	shown := []kctlmsg.MissingItem{}
 	for _, m := range all {

@@ -13,7 +13,7 @@ import (
 // caller is the part of broker.Caller that decides what a response may show.
 type caller interface {
 	May(acl.Operation, acl.ResourceType, string) bool
-	Sees(acl.ResourceType, string) bool
+	MayDescribe(acl.ResourceType, string) bool
 	Denied(acl.Operation, acl.ResourceType, string) bool
 }
 
@@ -21,7 +21,7 @@ type caller interface {
 func visibleTopics(im *metadata.Image, names []string, who caller) map[uuid.UUID]string {
 	visible := map[uuid.UUID]string{}
 	for _, name := range names {
-		if t, ok := im.Topic(name); ok && who.Sees(acl.Topic, name) {
+		if t, ok := im.Topic(name); ok && who.MayDescribe(acl.Topic, name) {
 			visible[t.ID] = name
 		}
 	}
@@ -33,33 +33,33 @@ func visibleTopics(im *metadata.Image, names []string, who caller) map[uuid.UUID
 func hideLogs(a *kctlmsg.DescribeLogsResponse, who caller) {
 	const reason = "in a topic that you are not authorized to describe"
 	for i, l := range a.Logs {
-		if !who.Sees(acl.Topic, l.Topic) {
+		if !who.MayDescribe(acl.Topic, l.Topic) {
 			a.Logs[i] = kctlmsg.LogProblem{Topic: kctlmsg.HiddenName, Kind: l.Kind, Reason: reason}
 		}
 	}
 	for i, s := range a.Strays {
-		if !who.Sees(acl.Topic, s.Topic) {
+		if !who.MayDescribe(acl.Topic, s.Topic) {
 			a.Strays[i] = kctlmsg.StrayLogSummary{Topic: kctlmsg.HiddenName, Bytes: s.Bytes}
 		}
 	}
 	for i, l := range a.Losses {
-		if !who.Sees(acl.Topic, l.Topic) {
+		if !who.MayDescribe(acl.Topic, l.Topic) {
 			a.Losses[i] = kctlmsg.LostRecords{Topic: kctlmsg.HiddenName}
 		}
 	}
 	a.Raised = slices.DeleteFunc(a.Raised, func(r kctlmsg.RaisedLimit) bool {
-		return !who.May(acl.DescribeConfigs, acl.Topic, r.Topic) || !who.Sees(acl.Topic, r.Topic)
+		return !who.May(acl.DescribeConfigs, acl.Topic, r.Topic) || !who.MayDescribe(acl.Topic, r.Topic)
 	})
 	a.UnknownPolicy = slices.Clone(a.UnknownPolicy)
 	for i, p := range a.UnknownPolicy {
-		if !who.Sees(acl.Topic, p.Topic) {
+		if !who.MayDescribe(acl.Topic, p.Topic) {
 			a.UnknownPolicy[i].Topic = kctlmsg.HiddenName
 		}
 	}
 	// DescribeProducers needs Read. Monitoring should find a hanging transaction without the
 	// permission to read records, so here only an explicit Deny of Read hides one.
 	for i, t := range a.Hanging {
-		if !who.Sees(acl.Topic, t.Topic) || who.Denied(acl.Read, acl.Topic, t.Topic) {
+		if !who.MayDescribe(acl.Topic, t.Topic) || who.Denied(acl.Read, acl.Topic, t.Topic) {
 			a.Hanging[i] = kctlmsg.OpenTxn{Topic: kctlmsg.HiddenName}
 		}
 	}
@@ -75,7 +75,7 @@ func hideLogs(a *kctlmsg.DescribeLogsResponse, who caller) {
 		if topic, ok := strings.CutPrefix(s.Resource, "topic "); ok {
 			kind, name = acl.Topic, topic
 		}
-		if !who.May(acl.DescribeConfigs, kind, name) || !who.Sees(kind, name) {
+		if !who.May(acl.DescribeConfigs, kind, name) || !who.MayDescribe(kind, name) {
 			a.Settings[i] = kctlmsg.LegacySetting{
 				Resource: "a setting", Name: kctlmsg.HiddenName, Reason: "in settings that you are not authorized to describe",
 				Fix: "ask a user who has the DescribeConfigs permission",
@@ -95,14 +95,14 @@ func hideValues(a *kctlmsg.ExpiryStatus) {
 func hideWaitingTopics(c *kctlmsg.Cluster, who caller) {
 	for i := range c.Brokers {
 		b := &c.Brokers[i]
-		b.LeaderlessTopics = slices.DeleteFunc(b.LeaderlessTopics, func(topic string) bool { return !who.Sees(acl.Topic, topic) })
+		b.LeaderlessTopics = slices.DeleteFunc(b.LeaderlessTopics, func(topic string) bool { return !who.MayDescribe(acl.Topic, topic) })
 	}
 }
 
 // hideTopicsOf removes from a group the topics that the caller may not describe, as OffsetFetch
 // does. topics also has the topics that the group subscribes to.
 func hideTopicsOf(g *kctlmsg.Group, topics []string, who caller) {
-	all, hidden := len(g.Partitions), func(topic string) bool { return !who.Sees(acl.Topic, topic) }
+	all, hidden := len(g.Partitions), func(topic string) bool { return !who.MayDescribe(acl.Topic, topic) }
 	g.Partitions = slices.DeleteFunc(g.Partitions, func(p kctlmsg.GroupLag) bool { return hidden(p.Topic) })
 	if len(g.Partitions) < all || slices.ContainsFunc(topics, hidden) {
 		for i := range g.Rebalances {
@@ -115,7 +115,7 @@ func hideTopicsOf(g *kctlmsg.Group, topics []string, who caller) {
 // in hideLogs.
 func hideArchive(a *kctlmsg.ArchiveStatus, who caller) {
 	for i, t := range a.Topics {
-		if !who.Sees(acl.Topic, t.Name) {
+		if !who.MayDescribe(acl.Topic, t.Name) {
 			a.Topics[i].Name, a.Topics[i].Partitions = kctlmsg.HiddenName, nil
 			if t.Error != "" {
 				a.Topics[i].Error = hiddenNote
@@ -125,7 +125,7 @@ func hideArchive(a *kctlmsg.ArchiveStatus, who caller) {
 	if a.Backups != nil {
 		a.Backups.Failed = hideNotes(a.Backups.Failed, who)
 		for i, l := range a.Backups.Lost {
-			if l.Topic != "" && !who.Sees(acl.Topic, l.Topic) {
+			if l.Topic != "" && !who.MayDescribe(acl.Topic, l.Topic) {
 				a.Backups.Lost[i] = kctlmsg.ArchiveLoss{Topic: kctlmsg.HiddenName, Text: hiddenNote, Backup: l.Backup}
 			}
 		}
@@ -135,11 +135,11 @@ func hideArchive(a *kctlmsg.ArchiveStatus, who caller) {
 		r.Errors, r.Notes = hideNotes(r.Errors, who), hideNotes(r.Notes, who)
 		r.Lost = slices.Clone(r.Lost)
 		for i, l := range r.Lost {
-			if !who.Sees(acl.Topic, l.Topic) {
+			if !who.MayDescribe(acl.Topic, l.Topic) {
 				r.Lost[i] = kctlmsg.LostOffsets{Topic: kctlmsg.HiddenName, Cause: hiddenNote}
 			}
 		}
-		if r.Topic != "" && !who.Sees(acl.Topic, r.Topic) {
+		if r.Topic != "" && !who.MayDescribe(acl.Topic, r.Topic) {
 			r.Topic = kctlmsg.HiddenName
 		}
 		a.Restore = &r
@@ -153,7 +153,7 @@ const hiddenNote = "details are hidden because you are not authorized to describ
 func hideNotes(notes []kctlmsg.Note, who caller) []kctlmsg.Note {
 	notes = slices.Clone(notes)
 	for i, n := range notes {
-		if n.Topic != "" && !who.Sees(acl.Topic, n.Topic) {
+		if n.Topic != "" && !who.MayDescribe(acl.Topic, n.Topic) {
 			notes[i] = kctlmsg.Note{Text: hiddenNote}
 		}
 	}

@@ -20,7 +20,7 @@ func (d denyListCaller) May(op acl.Operation, t acl.ResourceType, name string) b
 	return !d.Denied(op, t, name)
 }
 
-func (d denyListCaller) Sees(t acl.ResourceType, name string) bool {
+func (d denyListCaller) MayDescribe(t acl.ResourceType, name string) bool {
 	return d.May(acl.Describe, t, name)
 }
 

@@ -76,7 +76,7 @@ func maySeeRejection(who caller, r kctlmsg.ErrorStreak) bool {
 	if r.NeedsSettings() {
 		return who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
 	}
-	sees := func(t acl.ResourceType, name string) bool { return name == "" || who.Sees(t, name) }
+	sees := func(t acl.ResourceType, name string) bool { return name == "" || who.MayDescribe(t, name) }
 	return sees(acl.Topic, r.Topic) && sees(acl.Group, r.Group) && sees(acl.TransactionalID, r.TxnID)
 }
 
@@ -92,7 +92,7 @@ func (h *Handlers) describeWriters(_ context.Context, c *protocol.Call, q kctlms
 	who := h.o.Authorizer.Caller(c)
 	names := visibleTopics(h.o.Set.Image(), q.Topics, who)
 	writers, partial := h.o.ErrorStats.Producers(func(id uuid.UUID) bool { return names[id] != "" })
-	out, now := kctlmsg.ProducerStatsResponse{Partial: partial, OwnOnly: !who.Sees(acl.Cluster, acl.ClusterName)}, h.o.Wall()
+	out, now := kctlmsg.ProducerStatsResponse{Partial: partial, OwnOnly: !who.MayDescribe(acl.Cluster, acl.ClusterName)}, h.o.Wall()
 	ago := func(t time.Time) int64 {
 		if t.IsZero() {
 			return -1

@@ -25,7 +25,7 @@ func (h *Handlers) describeSegments(ctx context.Context, c *protocol.Call, q kct
 	var logs []*commitlog.Log
 	if len(q.Dirs) > 0 {
 		logs = h.largestLogs(q.Dirs, who)
-	} else if t, ok := h.o.Quorum.Image().Topic(q.Topic); ok && who.Sees(acl.Topic, q.Topic) {
+	} else if t, ok := h.o.Quorum.Image().Topic(q.Topic); ok && who.MayDescribe(acl.Topic, q.Topic) {
 		for i := range t.Partitions {
 			if l, ok := h.o.Dirs.Get(files.TopicPartition{Topic: q.Topic, Partition: int32(i)}); ok {
 				logs = append(logs, l)
@@ -70,7 +70,7 @@ func (h *Handlers) largestLogs(dirs []string, who caller) (largest []*commitlog.
 		t, ok := h.o.Quorum.Image().Topic(name)
 		c := logs[name][0].Config()
 		return !ok || !c.Delete || c.Compact || c.SuspendCleanup || c.Archive.Tiered || metadata.IngestOf(t).SourceOwnsLog() ||
-			!who.Sees(acl.Topic, name) || !who.May(acl.DescribeConfigs, acl.Topic, name)
+			!who.MayDescribe(acl.Topic, name) || !who.May(acl.DescribeConfigs, acl.Topic, name)
 	})
 	slices.SortStableFunc(topics, func(a, b string) int { return cmp.Compare(sizes[b], sizes[a]) })
 	for _, name := range topics[:min(len(topics), maxLargestTopics)] {

@@ -90,7 +90,7 @@ func (h *Handlers) addGroups(reports topicReports, offsets *metadata.Topic, who 
 			continue
 		}
 		err := h.o.Groups.EachGroupIn(int32(i), func(g *group.Group) {
-			if who.Sees(acl.Group, g.ID()) {
+			if who.MayDescribe(acl.Group, g.ID()) {
 				reports.addGroup(g, named)
 			}
 		})

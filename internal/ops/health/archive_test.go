@@ -98,7 +98,7 @@ func TestHealthyObjectStoreHasNoFindings(t *testing.T) {
 		"a finished restore": reported(func(r *kctlmsg.ArchiveStatus) { r.Restore = &kctlmsg.RestoreStatus{State: kctlmsg.RestoreDone} }),
 		"a failure that passes": func(s *Snapshot) {
 			reported(func(r *kctlmsg.ArchiveStatus) { r.Topics[0].Error = "503" })(s)
-			s.Later = healthySnapshot()
+			s.Recheck = healthySnapshot()
 		},
 	} {
 		s := healthySnapshot()

@@ -171,10 +171,10 @@ func kafkaBrokersDown(s *Snapshot) (out []Finding) {
 const BrokerSilentID = "broker-silent"
 
 func brokersSilent(s *Snapshot) (out []Finding) {
-	for _, id := range slices.Sorted(maps.Keys(s.Silent)) {
+	for _, id := range slices.Sorted(maps.Keys(s.LogErrors)) {
 		out = append(out, Finding{
 			Severity: Warning, Subject: BrokerSubject(id), Evidence: "the broker did not report the state of its " +
-				"partition logs: " + s.Silent[id],
+				"partition logs: " + s.LogErrors[id],
 			Fix: "check the broker's log output and its disks", brokers: s.isolationCauses(id),
 		})
 	}
@@ -247,10 +247,10 @@ func metadataRecheckDelay(s *Snapshot) time.Duration {
 // metadataLag finds the brokers that, in the second snapshot, have still not applied the metadata
 // that the cluster had applied in the first.
 func metadataLag(s *Snapshot) (out []Finding) {
-	if s.Later == nil {
+	if s.Recheck == nil {
 		return nil
 	}
-	for _, m := range s.Later.Members() {
+	for _, m := range s.Recheck.Members() {
 		if _, before := s.Nodes[m.ID]; before && m.Responded && lagsInMetadata(m.Node, s) {
 			out = append(out, Finding{
 				Severity: Critical, Subject: BrokerSubject(m.ID), brokers: []int32{m.ID},

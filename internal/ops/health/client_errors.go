@@ -135,7 +135,7 @@ func clientErrorFinding(kinds []mergedStreak) Finding {
 	for i, k := range kinds {
 		f.For = max(f.For, time.Duration(k.ForMs)*time.Millisecond)
 		if k.Current {
-			f.Pause = max(f.Pause, time.Duration(max(k.ForMs/max(1, k.Count), k.AgoMs))*time.Millisecond)
+			f.RecurrenceGap = max(f.RecurrenceGap, time.Duration(max(k.ForMs/max(1, k.Count), k.AgoMs))*time.Millisecond)
 		}
 		if k.ByCluster {
 			f.Severity, f.unhealthy = Critical, f.unhealthy || k.Current

@@ -115,9 +115,9 @@ func (s *Snapshot) SelectionGaps(checks []Check) (gaps []DataGap) {
 			gaps = append(gaps, DataGap{What: BrokerSubject(m.ID), Why: "the broker did not respond"})
 		}
 	}
-	for _, id := range slices.Sorted(maps.Keys(s.Silent)) {
+	for _, id := range slices.Sorted(maps.Keys(s.LogErrors)) {
 		if !chosen(BrokerSilentID) {
-			gaps = append(gaps, DataGap{What: "logs of " + BrokerSubject(id), Why: s.Silent[id]})
+			gaps = append(gaps, DataGap{What: "logs of " + BrokerSubject(id), Why: s.LogErrors[id]})
 		}
 	}
 	return gaps

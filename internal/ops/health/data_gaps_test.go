@@ -14,7 +14,7 @@ func TestSelectedCheckDoesNotPassIfBrokersDoNotRespond(t *testing.T) {
 		want  string
 	}{
 		{[]string{"dir-full"}, dead, "[broker 2]"},
-		{[]string{"log-damaged"}, func(s *Snapshot) { s.Silent = map[int32]string{3: "why"} }, "[logs of broker 3]"},
+		{[]string{"log-damaged"}, func(s *Snapshot) { s.LogErrors = map[int32]string{3: "why"} }, "[logs of broker 3]"},
 		{[]string{"group-trouble"}, func(s *Snapshot) { s.Controller = -1 }, "[the present state of the cluster]"},
 		{[]string{"dir-full", brokerDownID}, dead, "[]"},
 		{[]string{"leaderless", "election-waits"}, dead, "[]"},

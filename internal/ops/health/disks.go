@@ -196,10 +196,10 @@ func (s *Snapshot) growth(d Disk) (bytes int64, span time.Duration) {
 	if dir, ok := s.growthReport(d); ok {
 		return dir.Grown, time.Duration(dir.GrownInMs) * time.Millisecond
 	}
-	if s.Later != nil {
-		for _, then := range s.Later.disks() {
+	if s.Recheck != nil {
+		for _, then := range s.Recheck.disks() {
 			if then.Broker == d.Broker && then.Path == d.Path {
-				return d.Usable - then.Usable, s.Later.Taken.Sub(s.Taken)
+				return d.Usable - then.Usable, s.Recheck.Taken.Sub(s.Taken)
 			}
 		}
 	}

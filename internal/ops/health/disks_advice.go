@@ -23,13 +23,13 @@ const freeSpaceFix = "add disk space, or lower retention.ms or retention.bytes (
 	"cleanup.policy=compact topics shrink only by compaction, after min.compaction.lag.ms. Also check the disk for " +
 	"non-Karst files"
 
-// LowSpaceDisk is a disk that is full or nearly full. Support bundles encode it as JSON, under its
-// field names.
+// LowSpaceDisk is a disk that is full or nearly full. Support bundles encode it as JSON, so its
+// keys must not change.
 type LowSpaceDisk struct {
 	Broker int32
 	kctlmsg.Disk
-	Lacks   int64                 // the bytes that must be freed before producers can write
-	Largest []kctlmsg.LogSegments // of the largest topics that retention.bytes would shrink
+	Shortfall int64                 `json:"Lacks"` // the bytes that must be freed before producers can write
+	Largest   []kctlmsg.LogSegments // of the largest topics that retention.bytes would shrink
 }
 
 // LowSpaceDisks lists the disks for which the checks will advise how to free space.
@@ -42,10 +42,10 @@ func LowSpaceDisks(s *Snapshot, checks []Check) (out []LowSpaceDisk) {
 			d := LowSpaceDisk{Broker: m.ID, Disk: disk}
 			for _, dir := range m.Node.Dirs {
 				if slices.Contains(d.Paths, dir.Path) {
-					d.Lacks = max(d.Lacks, dir.Lacks)
+					d.Shortfall = max(d.Shortfall, dir.Lacks)
 				}
 			}
-			if d.Lacks > 0 || d.Used() > diskWarning {
+			if d.Shortfall > 0 || d.Used() > diskWarning {
 				out = append(out, d)
 			}
 		}
@@ -64,7 +64,7 @@ func withSpaceAdvice(s *Snapshot, f Finding, broker int32, path string) Finding 
 	otherFiles := otherFilesFix(s.Nodes[broker].Dirs, path)
 	f.Fix = cmp.Or(otherFiles, freeSpaceFix)
 	disk := LowSpaceDisk{Broker: broker, Paths: []string{path}} // its logs are unknown unless it is found below
-	for _, d := range s.Crowded {
+	for _, d := range s.LowSpace {
 		if d.Broker == broker && slices.Contains(d.Paths, path) {
 			disk = d
 		}
@@ -138,7 +138,7 @@ func (d LowSpaceDisk) minUsefulMoveSize() int64 {
 	}
 	var moved int64
 	for _, size := range slices.Sorted(slices.Values(sizes)) {
-		if moved += size; moved > d.Lacks {
+		if moved += size; moved > d.Shortfall {
 			return size
 		}
 	}
@@ -171,7 +171,7 @@ func (d LowSpaceDisk) bytesAbove(share float64) int64 {
 
 // bytesToFree returns how many bytes must be freed for the disk to accept writes again or, if it
 // still accepts writes, for the warning to end.
-func (d LowSpaceDisk) bytesToFree() int64 { return cmp.Or(d.Lacks, d.bytesAbove(diskWarning)) }
+func (d LowSpaceDisk) bytesToFree() int64 { return cmp.Or(d.Shortfall, d.bytesAbove(diskWarning)) }
 
 // deletionAdvice recommends the smallest deletion that solves the problem, with some headroom if
 // possible. It never recommends a deletion that would not be enough.
@@ -191,12 +191,12 @@ func (d LowSpaceDisk) deletionAdvice() (advice string, topics []string) {
 	var freed int64
 	var ends []string
 	for _, l := range d.Largest {
-		if l.Topic == d.Largest[0].Topic && len(l.Ends) > 0 && freed <= max(d.Lacks, d.bytesAbove(diskTargetUsage)) {
+		if l.Topic == d.Largest[0].Topic && len(l.Ends) > 0 && freed <= max(d.Shortfall, d.bytesAbove(diskTargetUsage)) {
 			freed += l.Freed(math.MaxInt64, -1)
 			ends = append(ends, fmt.Sprint(l.Partition, ":", l.Ends[len(l.Ends)-1]))
 		}
 	}
-	if d.Lacks == 0 || freed <= d.Lacks {
+	if d.Shortfall == 0 || freed <= d.Shortfall {
 		return "", nil
 	}
 	return "run " +

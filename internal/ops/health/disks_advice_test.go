@@ -37,9 +37,9 @@ func TestAdviceForAFullDiskFreesEnough(t *testing.T) {
 		{"run `kctl topic alter", big, roomy, []int32{1, 2}},
 	} {
 		s := &Snapshot{
-			Disks:   append(c.others, Disk{1, "/d", 100 * gib, 4 * gib}),
-			Topics:  []Topic{{Name: "a", Partitions: []Partition{{Replicas: c.replicas}}}},
-			Crowded: []LowSpaceDisk{{1, kctlmsg.Disk{Paths: []string{"/d"}, Total: 100 * gib, Usable: 4 * gib}, gib, c.largest}},
+			Disks:    append(c.others, Disk{1, "/d", 100 * gib, 4 * gib}),
+			Topics:   []Topic{{Name: "a", Partitions: []Partition{{Replicas: c.replicas}}}},
+			LowSpace: []LowSpaceDisk{{1, kctlmsg.Disk{Paths: []string{"/d"}, Total: 100 * gib, Usable: 4 * gib}, gib, c.largest}},
 		}
 		f := withSpaceAdvice(s, Finding{ID: "dir-full", Evidence: "full"}, 1, "/d")
 		if !strings.HasPrefix(f.Fix, c.want) {
@@ -57,7 +57,7 @@ func TestAdviceForAFullDiskFreesEnough(t *testing.T) {
 func TestDiskAdviceIsToWaitIfRetentionWillFreeEnough(t *testing.T) {
 	due := kctlmsg.LogSegments{Topic: "a", RetentionBytes: gib, Ends: []int64{1, 2}, Sizes: []int64{10 * gib, 80 * gib}}
 	disk := kctlmsg.Disk{Paths: []string{"/d"}, Total: 100 * gib, Usable: 9 * gib}
-	s := &Snapshot{Crowded: []LowSpaceDisk{{Broker: 1, Disk: disk, Largest: []kctlmsg.LogSegments{due}}}}
+	s := &Snapshot{LowSpace: []LowSpaceDisk{{Broker: 1, Disk: disk, Largest: []kctlmsg.LogSegments{due}}}}
 	if fix := withSpaceAdvice(s, Finding{}, 1, "/d").Fix; !strings.HasPrefix(fix, "wait for the next retention check") {
 		t.Error(fix)
 	}

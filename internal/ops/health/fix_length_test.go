@@ -26,12 +26,12 @@ func TestLongestFixesFitInAnAlert(t *testing.T) {
 		}},
 	}
 	disk := LowSpaceDisk{
-		Broker: 1, Paths: []string{"/var/lib/karst"}, Total: 500 << 30, Lacks: 5 << 30,
+		Broker: 1, Paths: []string{"/var/lib/karst"}, Total: 500 << 30, Shortfall: 5 << 30,
 		Largest: []kctlmsg.LogSegments{{
 			Topic: "orders", Ends: []int64{1, 2, 3}, Sizes: []int64{150 << 30, 150 << 30, 100 << 30}, RetentionBytes: -1,
 		}},
 	}
-	s.Crowded = []LowSpaceDisk{disk}
+	s.LowSpace = []LowSpaceDisk{disk}
 	for part, fix := range map[string]string{
 		"kctl storage repair": logsCorrupt(s)[0].Fix,
 		"kctl topic alter":    withSpaceAdvice(s, Finding{}, 1, "/var/lib/karst").Fix,

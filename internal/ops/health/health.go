@@ -81,9 +81,9 @@ type Finding struct {
 	Loss bool
 	// For is how long the problem is known to have lasted, or 0 if that is unknown.
 	For time.Duration
-	// Pause is approximately the longest observed interval between two occurrences of an
+	// RecurrenceGap is approximately the longest observed interval between two occurrences of an
 	// intermittent problem.
-	Pause time.Duration
+	RecurrenceGap time.Duration `json:"Pause"`
 
 	unhealthy    bool           // see UnhealthyFindings
 	brokers      []int32        // the causes, if each has a root finding; may hold pseudo ids such as networkCauseID

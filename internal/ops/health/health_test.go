@@ -119,7 +119,7 @@ var faults = []faultCase{
 		together(deadBroker3, placed(-1, all[2:], nil))(s) // no live replica to elect
 		s.Brokers[2].LeaderlessPartitions = 1
 	}},
-	{"broker-silent", "warning broker 2", false, func(s *Snapshot) { s.Silent = map[int32]string{2: "timeout"} }},
+	{"broker-silent", "warning broker 2", false, func(s *Snapshot) { s.LogErrors = map[int32]string{2: "timeout"} }},
 	{"broker-draining", "broker 2 is draining, and", false, func(s *Snapshot) { s.Brokers[1].State = "draining" }},
 	{"broker-draining", "5 of its replicas", true, func(s *Snapshot) { s.Brokers[1].State, s.Brokers[1].OutOfSync = "draining", 5 }},
 	{"election-waits", "for 4 partitions is waiting for broker 2", true, func(s *Snapshot) { s.Brokers[1].LeaderlessPartitions = 4 }},
@@ -340,7 +340,7 @@ func TestEveryFaultProducesItsFinding(t *testing.T) {
 		s, later := healthySnapshot(), healthySnapshot()
 		c.cause(s)
 		c.cause(later)
-		s.Later, tried[c.id] = later, true
+		s.Recheck, tried[c.id] = later, true
 		if found := findingTexts(s, c.id); len(found) != 1 || !strings.Contains(found[0], c.text) || strings.HasSuffix(found[0], "; ") {
 			t.Errorf("%s: %q, want one with %q and a fix", c.id, found, c.text)
 		}
@@ -366,8 +366,8 @@ func TestTransientProblemsAreNotReported(t *testing.T) {
 		if delay := s.RecheckDelay(Checks()); delay != SettleTime {
 			t.Errorf("%s: second look after %s", name, delay)
 		}
-		s.Later = healthySnapshot()
-		s.Later.Applied = 20
+		s.Recheck = healthySnapshot()
+		s.Recheck.Applied = 20
 		if found := findingTexts(s, ""); len(found) > 0 {
 			t.Errorf("%s: %q", name, found)
 		}
@@ -382,9 +382,9 @@ func TestTransientProblemsAreNotReported(t *testing.T) {
 func TestDiskThatGrowsFastIsReportedEarly(t *testing.T) {
 	for perSecond, want := range map[int64]bool{15 << 20: true, 64 << 10: false, 1: false} {
 		s := healthySnapshot()
-		s.Later = healthySnapshot()
-		s.Later.Taken = s.Taken.Add(s.RecheckDelay(Checks()))
-		usable(50*gib - perSecond)(s.Later)
+		s.Recheck = healthySnapshot()
+		s.Recheck.Taken = s.Taken.Add(s.RecheckDelay(Checks()))
+		usable(50*gib - perSecond)(s.Recheck)
 		found := findingTexts(s, "disk-filling")
 		if slices.ContainsFunc(found, func(f string) bool { return strings.Contains(f, "full in 56m") }) != want || !want && found != nil {
 			t.Errorf("%d bytes a second: %q", perSecond, found)
@@ -406,9 +406,9 @@ func TestReportedDiskGrowthNeedsNoSecondSnapshot(t *testing.T) {
 
 func TestJournalPreallocationDoesNotCountAsDiskGrowth(t *testing.T) {
 	s := healthySnapshot()
-	s.Growth, s.Later = true, healthySnapshot()
-	s.Later.Taken = s.Taken.Add(time.Second)
-	usable(50*gib - 32<<20)(s.Later)
+	s.Growth, s.Recheck = true, healthySnapshot()
+	s.Recheck.Taken = s.Taken.Add(time.Second)
+	usable(50*gib - 32<<20)(s.Recheck)
 	if found := findingTexts(s, "disk-filling"); found != nil {
 		t.Errorf("%q", found)
 	}

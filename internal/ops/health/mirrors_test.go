@@ -126,8 +126,8 @@ func TestHealthyMirrorHasNoFindings(t *testing.T) {
 			if s.RecheckDelay(Checks()) == 0 {
 				t.Error("no second look at a stalled partition")
 			}
-			s.Later = healthySnapshot()
-			mirrored(func(*kctlmsg.Mirror, *kctlmsg.MirrorTopic) {})(s.Later)
+			s.Recheck = healthySnapshot()
+			mirrored(func(*kctlmsg.Mirror, *kctlmsg.MirrorTopic) {})(s.Recheck)
 		},
 	} {
 		s := healthySnapshot()

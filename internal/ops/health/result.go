@@ -32,7 +32,7 @@ func ResultOf(s *Snapshot) Result {
 	r.Findings, r.unchecked = s.runChecks(Checks(), s.ungatheredGaps(Checks()))
 	r.pendingErrors, r.unmeasuredGroups = s.pendingErrorKeys(), s.UnsureGroups
 	for _, m := range s.Members() {
-		if _, silent := s.Silent[m.ID]; silent || !m.Responded {
+		if _, silent := s.LogErrors[m.ID]; silent || !m.Responded {
 			r.unresponsive, r.mayStillServe = append(r.unresponsive, m.ID), r.mayStillServe || m.Broker.State != "fenced"
 		}
 	}

@@ -15,7 +15,7 @@ type SnapshotParts uint8
 // The parts, and the fields of Snapshot that each one fills.
 const (
 	PartTopics       SnapshotParts = 1 << iota // fills Live and Topics
-	PartLogs                                   // fills Logs and Silent
+	PartLogs                                   // fills Logs and LogErrors
 	PartDisks                                  // fills Disks and Growth; Karst brokers report both in Cluster
 	PartTransactions                           // fills Hanging
 	PartMirrors                                // fills MirrorStatus
@@ -32,20 +32,20 @@ var partNames = [...]string{
 }
 
 // Snapshot is the data that was gathered about a cluster, and the input of the checks. Support
-// bundles encode it as JSON, under its field names.
+// bundles encode it as JSON, so its keys must not change.
 type Snapshot struct {
-	Cluster            // empty for Apache Kafka
-	Taken   time.Time  // on the clock of the process that gathered it
-	Live    []Listener // the brokers that Metadata lists, by id
-	Topics  []Topic    // those that the user may describe, by name
-	Logs    []kctlmsg.DescribeLogsResponse
-	Silent  map[int32]string // why a live broker did not describe its logs
-	Disks   []Disk           // of Apache Kafka
-	Growth  bool             // PartDisks was requested, so the brokers' reports of growth are used
-	Crowded []LowSpaceDisk   // see LowSpaceDisks
-	Hanging []kctlmsg.OpenTxn
-	Groups  []kctlmsg.GroupProgress // those that the user may describe
-	Gaps    []DataGap
+	Cluster              // empty for Apache Kafka
+	Taken     time.Time  // on the clock of the process that gathered it
+	Live      []Listener // the brokers that Metadata lists, by id
+	Topics    []Topic    // those that the user may describe, by name
+	Logs      []kctlmsg.DescribeLogsResponse
+	LogErrors map[int32]string `json:"Silent"` // why a live broker did not describe its logs
+	Disks     []Disk           // of Apache Kafka
+	Growth    bool             // PartDisks was requested, so the brokers' reports of growth are used
+	LowSpace  []LowSpaceDisk   `json:"Crowded"` // see LowSpaceDisks
+	Hanging   []kctlmsg.OpenTxn
+	Groups    []kctlmsg.GroupProgress // those that the user may describe
+	Gaps      []DataGap
 
 	// Gathered is the set of parts that were requested. Gaps lists what is missing from them.
 	Gathered SnapshotParts
@@ -56,9 +56,9 @@ type Snapshot struct {
 	MirrorStatus []kctlmsg.Mirror
 	Archive      ArchiveReports
 	Balance      kctlmsg.BalanceStatus
-	// Later is a second snapshot, taken after RecheckDelay, or nil. Checks use it to rule out
+	// Recheck is a second snapshot, taken after RecheckDelay, or nil. Checks use it to rule out
 	// transient problems.
-	Later *Snapshot
+	Recheck *Snapshot `json:"Later"`
 }
 
 // Listener is the address that a live broker advertises.
@@ -102,7 +102,7 @@ func (d Disk) Used() float64 {
 	return 1 - float64(d.Usable)/float64(d.Total)
 }
 
-// RecheckDelay returns how long to wait before gathering the second snapshot, Later, for the
+// RecheckDelay returns how long to wait before gathering the second snapshot, Recheck, for the
 // checks. It returns 0 if they need none.
 func (s *Snapshot) RecheckDelay(checks []Check) (delay time.Duration) {
 	for _, c := range checks {
@@ -126,8 +126,8 @@ func recheckIf(suspect bool) time.Duration {
 
 // latest returns the second snapshot if there is one, and otherwise s.
 func (s *Snapshot) latest() *Snapshot {
-	if s.Later != nil {
-		return s.Later
+	if s.Recheck != nil {
+		return s.Recheck
 	}
 	return s
 }

@@ -147,8 +147,8 @@ func hangingRecheckDelay(s *Snapshot) time.Duration { return recheckIf(len(s.Han
 
 func hangingTxns(s *Snapshot) (out []Finding) {
 	found := s.Hanging
-	if s.Later != nil && !slices.ContainsFunc(s.Later.Gaps, func(g DataGap) bool { return g.What == HangingTxnsGap }) {
-		found = StillHanging(found, s.Later.Hanging)
+	if s.Recheck != nil && !slices.ContainsFunc(s.Recheck.Gaps, func(g DataGap) bool { return g.What == HangingTxnsGap }) {
+		found = StillHanging(found, s.Recheck.Hanging)
 	}
 	for _, t := range found {
 		knows, fix := ExplainHanging(t)

@@ -122,10 +122,10 @@ func (c target) bench(t *testing.T, topic, args string) sample {
 				t.Fatalf("kctl %s: %v\n%s", args, err, &errOut)
 			}
 		}
-		var figures map[string]any
-		must(t, json.Unmarshal(out.Bytes(), &figures))
+		var results map[string]any
+		must(t, json.Unmarshal(out.Bytes(), &results))
 		for name, key := range benchKeys {
-			if v, ok := figures[key].(float64); ok {
+			if v, ok := results[key].(float64); ok {
 				s[name] = v
 			}
 		}

@@ -39,7 +39,7 @@ type fleetPartition struct {
 }
 
 func TestFailoverOfManyPartitions(t *testing.T) {
-	figures := newMetricTable(t, "fleet")
+	results := newMetricTable(t, "fleet")
 	c := proc.NewCluster(t, 3, "leader.imbalance.check.interval.seconds=1")
 	f := &fleet{Cluster: c, t: t, acked: map[fleetPartition]int64{}}
 	f.Start()
@@ -54,8 +54,8 @@ func TestFailoverOfManyPartitions(t *testing.T) {
 		}
 		writes, all, led := f.failOver(victim)
 		what := fmt.Sprintf("%s partitions, kill -9 of a %s: ", thousands(int64(*fleetSize)), role)
-		figures.add(what+"time until writes resume", millis(writes), "ms").atMost(1000)
-		figures.add(what+"time until the "+thousands(int64(led))+" partitions that it led have new leaders",
+		results.add(what+"time until writes resume", millis(writes), "ms").atMost(1000)
+		results.add(what+"time until the "+thousands(int64(led))+" partitions that it led have new leaders",
 			millis(all), "ms").atMost(1000)
 		f.step("return", func() {
 			f.Broker(int(victim)).Launch()
@@ -68,9 +68,9 @@ func TestFailoverOfManyPartitions(t *testing.T) {
 	if after := f.Broker(1).Metric("karst_quorum_image_index"); after != before {
 		t.Errorf("the idle cluster has changed its metadata %v times", after-before)
 	}
-	figures.add("CPU of an idle broker with a replica of every partition",
+	results.add("CPU of an idle broker with a replica of every partition",
 		100*cpu.Seconds()/took.Seconds()/3, "% of a core")
-	figures.add("resident memory of an idle broker with a replica of every partition",
+	results.add("resident memory of an idle broker with a replica of every partition",
 		process(f.Broker(1).PID()).residentMiB(t), "MiB")
 }
 

@@ -66,7 +66,7 @@ func TestUntrustedFileCanUseOnlySecretsInItsProject(t *testing.T) {
 		own   = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username=u -X sasl.password=@../pw"
 		ssl   = "security.protocol=SSL "
 	)
-	for _, tt := range []struct{ profile, flags, variable, refused string }{
+	for _, tt := range []struct{ profile, flags, variable, rejected string }{
 		{profile: user + "sasl.password=hunter2"},
 		{profile: user + "sasl.password=@pw", variable: "KCTL_SASL_USERNAME=me"},
 		{profile: user, flags: "-X sasl.password=@pw"},
@@ -75,43 +75,43 @@ func TestUntrustedFileCanUseOnlySecretsInItsProject(t *testing.T) {
 		{profile: "client.id=x " + plain, flags: own + " -b own.invalid:1"},
 		{flags: own, variable: "KCTL_BOOTSTRAP_SERVERS=own.invalid:1"},
 
-		{flags: own, refused: "../pw"},
-		{flags: own + " --profile prod", refused: "../pw"},
-		{profile: "metadata.broker.list=other.invalid:1", flags: own, refused: "../pw"},
-		{profile: "enable.ssl.certificate.verification=false", flags: own + " -b own.invalid:1", refused: "../pw"},
-		{profile: user + "sasl.password=@../p2/pw", refused: "../p2/pw"},
-		{profile: user + "sasl.password=@link", refused: "link"},
-		{profile: user + "sasl.password=@dir/../pw", refused: "dir/../pw"},
-		{profile: user + "sasl.password=@.git/pw", refused: ".git/pw"},
-		{profile: user + "sasl.password=env:PW", refused: "variable PW"},
-		{profile: plain + "sasl.username=@../pw sasl.password=x", refused: "sasl.username"},
-		{profile: user, variable: "KCTL_SASL_PASSWORD=hunter2", refused: "KCTL_SASL_PASSWORD"},
-		{profile: user, flags: "-X sasl.password=hunter2", refused: "from the command line"},
-		{profile: user, variable: "KCTL_COMMAND_CONFIG=../client", refused: "../client"},
-		{profile: user, flags: "--command-config ../at", refused: "../at"},
-		{profile: user, flags: "--command-config provided", refused: "variable PW"},
-		{profile: plain, refused: ".java.login.config"},
-		{profile: plain, variable: "KCTL_SASL_JAAS_CONFIG=x required username=u password=hunter2;", refused: "JAAS"},
-		{profile: oauth + "token=env:PW", refused: "variable PW"},
-		{profile: oauth + "token.endpoint.url=file:../pw", refused: "../pw"},
+		{flags: own, rejected: "../pw"},
+		{flags: own + " --profile prod", rejected: "../pw"},
+		{profile: "metadata.broker.list=other.invalid:1", flags: own, rejected: "../pw"},
+		{profile: "enable.ssl.certificate.verification=false", flags: own + " -b own.invalid:1", rejected: "../pw"},
+		{profile: user + "sasl.password=@../p2/pw", rejected: "../p2/pw"},
+		{profile: user + "sasl.password=@link", rejected: "link"},
+		{profile: user + "sasl.password=@dir/../pw", rejected: "dir/../pw"},
+		{profile: user + "sasl.password=@.git/pw", rejected: ".git/pw"},
+		{profile: user + "sasl.password=env:PW", rejected: "variable PW"},
+		{profile: plain + "sasl.username=@../pw sasl.password=x", rejected: "sasl.username"},
+		{profile: user, variable: "KCTL_SASL_PASSWORD=hunter2", rejected: "KCTL_SASL_PASSWORD"},
+		{profile: user, flags: "-X sasl.password=hunter2", rejected: "from the command line"},
+		{profile: user, variable: "KCTL_COMMAND_CONFIG=../client", rejected: "../client"},
+		{profile: user, flags: "--command-config ../at", rejected: "../at"},
+		{profile: user, flags: "--command-config provided", rejected: "variable PW"},
+		{profile: plain, rejected: ".java.login.config"},
+		{profile: plain, variable: "KCTL_SASL_JAAS_CONFIG=x required username=u password=hunter2;", rejected: "JAAS"},
+		{profile: oauth + "token=env:PW", rejected: "variable PW"},
+		{profile: oauth + "token.endpoint.url=file:../pw", rejected: "../pw"},
 		{
-			profile: oauth + "token.endpoint.url=none sasl.oauthbearer.client.id=c sasl.oauthbearer.client.secret=env:PW",
-			refused: "variable PW",
+			profile:  oauth + "token.endpoint.url=none sasl.oauthbearer.client.id=c sasl.oauthbearer.client.secret=env:PW",
+			rejected: "variable PW",
 		},
 		{
-			profile: oauth + `token.endpoint.url=none sasl.jaas.config=x~required~ssl.keystore.location="../pw";`,
-			refused: "../pw",
+			profile:  oauth + `token.endpoint.url=none sasl.jaas.config=x~required~ssl.keystore.location="../pw";`,
+			rejected: "../pw",
 		},
-		{profile: ssl + "ssl.keystore.location=../pw", refused: "../pw"},
-		{profile: ssl + "ssl.certificate.location=pw ssl.key.location=../pw", refused: "../pw"},
-		{profile: ssl + "ssl.certificate.location=pw", variable: "KCTL_SSL_KEY_PEM=hunter2", refused: "KEY_PEM"},
+		{profile: ssl + "ssl.keystore.location=../pw", rejected: "../pw"},
+		{profile: ssl + "ssl.certificate.location=pw ssl.key.location=../pw", rejected: "../pw"},
+		{profile: ssl + "ssl.certificate.location=pw", variable: "KCTL_SSL_KEY_PEM=hunter2", rejected: "KEY_PEM"},
 	} {
 		env := enterProject(t, tt.profile)
 		name, value, _ := strings.Cut(tt.variable, "=")
 		env[name], env["KCTL_TRUST"] = value, "pw"
 		_, said, status := resolveOnly.Run(t, env, "settle "+tt.flags)
-		refused := status == exit.Usage && strings.Contains(said, "KCTL_TRUST=") && strings.Contains(said, tt.refused)
-		if tt.refused == "" && status != exit.OK || tt.refused != "" && !refused || strings.Contains(said, "hunter2") {
+		rejected := status == exit.Usage && strings.Contains(said, "KCTL_TRUST=") && strings.Contains(said, tt.rejected)
+		if tt.rejected == "" && status != exit.OK || tt.rejected != "" && !rejected || strings.Contains(said, "hunter2") {
 			t.Errorf("%+v: status %d: %s", tt, status, said)
 		}
 		env["KCTL_TRUST"] += string(filepath.ListSeparator) + env["HOME"] + "/p/.kctl.yaml"

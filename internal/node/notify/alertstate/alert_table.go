@@ -42,11 +42,11 @@ const (
 )
 
 // alertTable is the controller's record of findings and pending messages. Every broker has a copy.
-// Its field names, and those of entry, are the JSON keys of the stored state.
+// It is stored as JSON, so its keys and those of entry must not change.
 type alertTable struct {
-	// Keeper is the ballot of the controller that last changed the table. Together with Revision,
+	// Owner is the ballot of the controller that last changed the table. Together with Revision,
 	// it determines which of two copies is newer.
-	Keeper   ballot
+	Owner    ballot `json:"Keeper"`
 	Revision uint64
 
 	Entries []*entry
@@ -68,32 +68,34 @@ type entry struct {
 	Episode string
 	Since   time.Time // start of the last occurrence; only for display
 
-	Lasted  time.Duration // time continuously present, and not explained by another finding
-	Flapped time.Duration // like Lasted, but an absence only decays it
-	Gone    time.Duration
-	// Doubt is how much longer the finding may be absent without counting as ended. A broker that
-	// has restarted or has just become a leader learns of rare rejected requests only when the next
-	// ones arrive.
-	Doubt time.Duration
-	// Excused indicates that this occurrence was at some point explained by another finding or by a
-	// broker restart. Covered indicates that the alert for its cause has fired.
-	Excused, Covered bool
+	PresentFor time.Duration `json:"Lasted"` // time continuously present, and not explained by another finding
+	Flapped    time.Duration // like PresentFor, but an absence only decays it
+	AbsentFor  time.Duration `json:"Gone"`
+	// AbsenceGrace is how much longer the finding may be absent without counting as ended. A broker
+	// that has restarted or has just become a leader learns of rare rejected requests only when the
+	// next ones arrive.
+	AbsenceGrace time.Duration `json:"Doubt"`
+	// Explained indicates that this occurrence was at some point explained by another finding or by a
+	// broker restart. CauseFired indicates that the alert for its cause has fired.
+	Explained  bool `json:"Excused"`
+	CauseFired bool `json:"Covered"`
 
-	Due      health.Severity // the severity of an alert that is waiting to fire, even if the finding is gone
-	Told     health.Severity // the severity of the fired alert; empty again once it has resolved
-	Tellings int
-	// Named holds the findings of the messages that fired the alert. The resolving message repeats
-	// them, so that the webhook can pair the two.
-	Named []Finding
+	PendingSeverity health.Severity `json:"Due"`  // the severity of an alert that is waiting to fire, even if the finding is gone
+	FiredSeverity   health.Severity `json:"Told"` // the severity of the fired alert; empty again once it has resolved
+	FireCount       int             `json:"Tellings"`
+	// FiredFindings holds the findings of the messages that fired the alert. The resolving message
+	// repeats them, so that the webhook can pair the two.
+	FiredFindings []Finding `json:"Named"`
 
 	// These are the highest health.Finding.Urgency recorded in the event history and sent to the
 	// webhook.
-	RecordedGravity, ToldGravity int
-	Milder                       time.Duration // how long it has been below those
+	RecordedUrgency int           `json:"RecordedGravity"`
+	FiredUrgency    int           `json:"ToldGravity"`
+	LessUrgentFor   time.Duration `json:"Milder"` // how long it has been below those
 }
 
 func (e *entry) isPresent() bool    { return e.Episode != "" }
-func (e *entry) isAlerting() bool   { return e.Due != "" || e.Told != "" }
+func (e *entry) isAlerting() bool   { return e.PendingSeverity != "" || e.FiredSeverity != "" }
 func (e *entry) isActionable() bool { return e.isPresent() && e.Finding.NeedsAttention() }
 
 // Change is the start or the end of a finding, for the event history.
@@ -124,7 +126,7 @@ func failedCheckFinding(why string) health.Finding {
 // observe updates the alert table with the result of a health check. step is the time since the
 // previous one.
 func (l *Tracker) observe(now time.Time, step time.Duration, r health.Result) {
-	b := &l.state.Book
+	b := &l.state.Table
 	found := slices.DeleteFunc(slices.Clone(r.Findings), health.Finding.IsDenial)
 	if r.Err != nil {
 		found = []health.Finding{failedCheckFinding(r.Err.Error())}
@@ -141,8 +143,8 @@ func (l *Tracker) observe(now time.Time, step time.Duration, r health.Result) {
 		case isPresent:
 		case !e.isPresent():
 			l.markAbsent(step, e)
-		case e.Doubt > step:
-			e.Doubt -= step
+		case e.AbsenceGrace > step:
+			e.AbsenceGrace -= step
 		case r.Err == nil && (e.Key == failed || r.WasChecked(e.Finding)):
 			l.end(now, e)
 		}
@@ -152,10 +154,10 @@ func (l *Tracker) observe(now time.Time, step time.Duration, r health.Result) {
 			l.markPresent(now, step, e, all)
 		}
 		if e.Finding.ID == "broker-down" && slices.Contains(restarted, e.Finding.Subject) {
-			e.Lasted = 0 // it was up between two health checks
+			e.PresentFor = 0 // it was up between two health checks
 		}
 		if isRolling && followsRestarts(e.Finding) {
-			e.Lasted, e.Flapped, e.Excused = 0, 0, true
+			e.PresentFor, e.Flapped, e.Explained = 0, 0, true
 		}
 	}
 	l.markDue(present)
@@ -164,7 +166,7 @@ func (l *Tracker) observe(now time.Time, step time.Duration, r health.Result) {
 		if e.isPresent() || e.isAlerting() && l.o.HasWebhook {
 			return false
 		}
-		return isFull || e.Gone >= forgetFactor*l.o.Delay || e.Tellings == 0 && e.Flapped == 0
+		return isFull || e.AbsentFor >= forgetFactor*l.o.Delay || e.FireCount == 0 && e.Flapped == 0
 	})
 }
 
@@ -225,7 +227,7 @@ func mostSevereFirst(a, b health.Finding) int {
 // subject. Otherwise an upgrade would resolve the open alerts and fire them again.
 func (b *alertTable) upgradeEntries(found []health.Finding) {
 	for _, e := range slices.Clone(b.Entries) {
-		if e.RecordedGravity > 0 {
+		if e.RecordedUrgency > 0 {
 			continue
 		}
 		same := func(f health.Finding) bool { return f.ID == e.Finding.ID && f.Subject == e.Finding.Subject }
@@ -234,13 +236,13 @@ func (b *alertTable) upgradeEntries(found []health.Finding) {
 		}
 		key := keyOf(e.Finding)
 		other := b.entry(key)
-		e.Key, e.RecordedGravity = key, e.Finding.Urgency()
-		if e.Told != "" {
+		e.Key, e.RecordedUrgency = key, e.Finding.Urgency()
+		if e.FiredSeverity != "" {
 			e.recordFired()
 		}
 		if other != nil && other != e {
-			other.Told, other.Named = cmp.Or(other.Told, e.Told), append(other.Named, e.Named...)
-			other.ToldGravity = max(other.ToldGravity, e.ToldGravity)
+			other.FiredSeverity, other.FiredFindings = cmp.Or(other.FiredSeverity, e.FiredSeverity), append(other.FiredFindings, e.FiredFindings...)
+			other.FiredUrgency = max(other.FiredUrgency, e.FiredUrgency)
 			b.Entries = slices.DeleteFunc(b.Entries, func(x *entry) bool { return x == e })
 		}
 	}
@@ -250,7 +252,7 @@ func (b *alertTable) upgradeEntries(found []health.Finding) {
 // Health checks often miss the seconds in which a broker is down. Repeated restarts of the same
 // broker do not count as a rolling restart.
 func (l *Tracker) noteRestarts() (restarted []string, isRolling bool) {
-	b, now := &l.state.Book, l.view.Incarnations
+	b, now := &l.state.Table, l.view.Incarnations
 	for _, id := range slices.Sorted(maps.Keys(now)) {
 		if b.Incarnations != nil && b.Incarnations[id] != now[id] {
 			isRolling = isRolling || b.Restarted == nil || *b.Restarted != id
@@ -274,9 +276,9 @@ func followsRestarts(f health.Finding) bool {
 }
 
 func (l *Tracker) markPresent(now time.Time, step time.Duration, e *entry, all []health.Finding) {
-	f, warned, before := all[0], e.isActionable(), e.Lasted
+	f, warned, before := all[0], e.isActionable(), e.PresentFor
 	if warned && f.Accepted && e.Finding.Severity == health.Warning && slices.ContainsFunc(all, e.hasSubject) {
-		e.Due, e.Told, e.Named, e.ToldGravity = "", "", nil, 0 // it was silenced, which is not a resolution
+		e.PendingSeverity, e.FiredSeverity, e.FiredFindings, e.FiredUrgency = "", "", nil, 0 // it was silenced, which is not a resolution
 		l.bumpRevision()
 	}
 	if e.isPresent() && e.Finding.Severity != health.Info && f.Severity == health.Info { // the problem is over
@@ -285,14 +287,14 @@ func (l *Tracker) markPresent(now time.Time, step time.Duration, e *entry, all [
 	} else if e.isPresent() && e.Finding.Severity == health.Info && f.Severity != health.Info {
 		e.Since = now // the problem begins only now
 	} else if !e.isPresent() {
-		e.Excused, e.Doubt = false, 0
+		e.Explained, e.AbsenceGrace = false, 0
 		// No health checks run without a quorum, so the effects of a quorum loss may first be seen
 		// after it has ended.
-		e.Covered = slices.ContainsFunc(l.state.Book.Entries, func(past *entry) bool {
-			return past.Told != "" && !past.isPresent() && past.Gone < l.o.Delay && f.MayBeCausedBy(past.Finding)
+		e.CauseFired = slices.ContainsFunc(l.state.Table.Entries, func(past *entry) bool {
+			return past.FiredSeverity != "" && !past.isPresent() && past.AbsentFor < l.o.Delay && f.MayBeCausedBy(past.Finding)
 		})
 	}
-	e.Finding, e.Doubt = clipFinding(f), max(e.Doubt, min(2*f.Pause, maxAbsenceFactor*l.o.Delay))
+	e.Finding, e.AbsenceGrace = clipFinding(f), max(e.AbsenceGrace, min(2*f.RecurrenceGap, maxAbsenceFactor*l.o.Delay))
 	e.Others = otherSubjects(all)
 	if !e.isPresent() {
 		l.begin(now, e)
@@ -304,14 +306,14 @@ func (l *Tracker) markPresent(now time.Time, step time.Duration, e *entry, all [
 		l.markAbsent(step, e)
 		return
 	case f.Cause != "":
-		e.Lasted, e.Flapped, e.Excused = 0, 0, true
+		e.PresentFor, e.Flapped, e.Explained = 0, 0, true
 	case !warned:
-		e.Lasted, e.Flapped = 0, e.Flapped+min(step, l.o.Delay/2)
+		e.PresentFor, e.Flapped = 0, e.Flapped+min(step, l.o.Delay/2)
 	case !e.isAlerting():
-		e.Lasted, e.Flapped = e.Lasted+step, e.Flapped+step
+		e.PresentFor, e.Flapped = e.PresentFor+step, e.Flapped+step
 	}
-	e.Gone = 0
-	if e.Lasted != before {
+	e.AbsentFor = 0
+	if e.PresentFor != before {
 		l.bumpRevision()
 	}
 }
@@ -333,16 +335,16 @@ func otherSubjects(all []health.Finding) (others []string) {
 // that it fills up.
 func (l *Tracker) trackSeverity(now time.Time, step time.Duration, e *entry) {
 	switch g := e.Finding.Urgency(); {
-	case g > e.RecordedGravity:
-		e.RecordedGravity, e.Milder = g, 0
+	case g > e.RecordedUrgency:
+		e.RecordedUrgency, e.LessUrgentFor = g, 0
 		l.o.Record(Change{Episode: e.Episode, At: now, Since: now, Finding: e.withOtherSubjects()})
 		l.bumpRevision()
-	case g >= max(e.RecordedGravity, e.ToldGravity):
-		e.Milder = 0
-	case e.Milder < recoveryFactor*l.o.Delay:
-		e.Milder += step
+	case g >= max(e.RecordedUrgency, e.FiredUrgency):
+		e.LessUrgentFor = 0
+	case e.LessUrgentFor < recoveryFactor*l.o.Delay:
+		e.LessUrgentFor += step
 	default:
-		e.RecordedGravity, e.ToldGravity = g, min(e.ToldGravity, g)
+		e.RecordedUrgency, e.FiredUrgency = g, min(e.FiredUrgency, g)
 		l.bumpRevision()
 	}
 }
@@ -357,14 +359,14 @@ func (e *entry) withOtherSubjects() health.Finding {
 }
 
 func (l *Tracker) markAbsent(step time.Duration, e *entry) {
-	e.Gone, e.Flapped = e.Gone+step, max(e.Flapped-step/flapDecay, 0)
-	if e.Told != "" && e.Gone-step < l.resolveAfter(e) {
+	e.AbsentFor, e.Flapped = e.AbsentFor+step, max(e.Flapped-step/flapDecay, 0)
+	if e.FiredSeverity != "" && e.AbsentFor-step < l.resolveAfter(e) {
 		l.bumpRevision()
 	}
 }
 
 func (l *Tracker) begin(now time.Time, e *entry) {
-	e.Episode, e.Since, e.RecordedGravity = l.newID(), now.Add(-e.Finding.For), e.Finding.Urgency()
+	e.Episode, e.Since, e.RecordedUrgency = l.newID(), now.Add(-e.Finding.For), e.Finding.Urgency()
 	l.o.Record(Change{Episode: e.Episode, At: now, Since: e.Since, Finding: e.withOtherSubjects()})
 }
 
@@ -372,7 +374,7 @@ func (l *Tracker) end(now time.Time, e *entry) {
 	l.o.Record(Change{Episode: e.Episode, Ended: true, At: now, Since: e.Since, Finding: e.Finding})
 	e.Episode = ""
 	if !l.o.HasWebhook { // or a webhook that is configured later would get stale alerts
-		e.Due = ""
+		e.PendingSeverity = ""
 	}
 	l.bumpRevision()
 }
@@ -382,19 +384,19 @@ func (l *Tracker) end(now time.Time, e *entry) {
 func (l *Tracker) markDue(present map[string][]health.Finding) {
 	var alerted []health.Finding
 	for _, effects := range []bool{false, true} {
-		for _, e := range l.state.Book.Entries {
+		for _, e := range l.state.Table.Entries {
 			all, ok := present[e.Key]
 			f := e.Finding
 			if !ok || !e.isActionable() || (f.Cause != "") != effects {
 				continue
 			}
-			if effects && !e.Covered && slices.ContainsFunc(alerted, f.IsCausedBy) {
-				e.Covered = true
+			if effects && !e.CauseFired && slices.ContainsFunc(alerted, f.IsCausedBy) {
+				e.CauseFired = true
 				l.bumpRevision()
 			}
-			isWorse := !effects && e.isAlerting() && f.Urgency() > e.ToldGravity
-			if isWorse && e.Due != f.Severity && e.Due != health.Critical || !e.isAlerting() && l.hasLasted(e) {
-				e.Due = f.Severity
+			isWorse := !effects && e.isAlerting() && f.Urgency() > e.FiredUrgency
+			if isWorse && e.PendingSeverity != f.Severity && e.PendingSeverity != health.Critical || !e.isAlerting() && l.hasLasted(e) {
+				e.PendingSeverity = f.Severity
 				l.bumpRevision()
 			}
 			if !effects && e.isAlerting() {
@@ -407,23 +409,23 @@ func (l *Tracker) markDue(present map[string][]health.Finding) {
 func (l *Tracker) hasLasted(e *entry) bool {
 	f, after := e.Finding, l.o.Delay
 	seen, known := after, after
-	if e.Excused {
+	if e.Explained {
 		known += after / 2 // gives its cause time to fire instead
 	}
-	if e.Excused && f.Severity == health.Warning && followsRestarts(f) {
+	if e.Explained && f.Severity == health.Warning && followsRestarts(f) {
 		seen *= catchUpFactor
-	} else if e.Covered && f.ID == "retention-held" { // a compaction that has failed is retried only after minutes
+	} else if e.CauseFired && f.ID == "retention-held" { // a compaction that has failed is retried only after minutes
 		seen *= recoveryFactor
-	} else if e.Covered {
+	} else if e.CauseFired {
 		seen *= lingerFactor
 	}
-	return f.For > 0 && f.For >= known && !e.Covered ||
-		f.Cause == "" && (e.Lasted >= seen || e.Flapped >= flapFactor*after)
+	return f.For > 0 && f.For >= known && !e.CauseFired ||
+		f.Cause == "" && (e.PresentFor >= seen || e.Flapped >= flapFactor*after)
 }
 
 // resolveAfter returns how long a finding must be absent before its alert resolves.
 func (l *Tracker) resolveAfter(e *entry) time.Duration {
-	if e.Tellings >= flapThreshold {
+	if e.FireCount >= flapThreshold {
 		return resolveHoldFactor * l.o.Delay
 	}
 	return l.o.Delay / 2

@@ -36,7 +36,7 @@ func TestLastingFindingFiresOnceAndResolvesOnce(t *testing.T) {
 		t.Errorf("the history has %+v", s.history)
 	}
 	s.run(2 * time.Hour)
-	if left := s.brokers[0].state.Book; len(left.Entries)+len(left.Outbox) > 0 {
+	if left := s.brokers[0].state.Table; len(left.Entries)+len(left.Outbox) > 0 {
 		t.Errorf("the book still has %+v", left)
 	}
 }
@@ -211,7 +211,7 @@ func TestRejectionsDuringQuorumLossDoNotFireAfterRecovery(t *testing.T) {
 
 func TestAlertOnRareRejectionsSurvivesCounterReset(t *testing.T) {
 	s, rare := newSimCluster(t, 1), lasting(rejected, 3*time.Minute)
-	rare.Pause = 45 * time.Second
+	rare.RecurrenceGap = 45 * time.Second
 	s.run(time.Minute, rare)
 	s.restart(s.brokers[0])
 	s.run(80 * time.Second)

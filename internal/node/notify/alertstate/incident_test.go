@@ -75,9 +75,9 @@ func TestSilencingDoesNotResolveOrHideOtherAlerts(t *testing.T) {
 
 func TestAlertTableOfOlderReleaseIsUpgraded(t *testing.T) {
 	s, found := newSimCluster(t, 1), []health.Finding{critical("dir-full", "a"), critical("dir-full", "b"), rejected}
-	b := &s.brokers[0].state.Book
+	b := &s.brokers[0].state.Table
 	for _, f := range found {
-		b.Entries = append(b.Entries, &entry{Key: f.Subject, Finding: f, Episode: f.Subject, Told: f.Severity})
+		b.Entries = append(b.Entries, &entry{Key: f.Subject, Finding: f, Episode: f.Subject, FiredSeverity: f.Severity})
 	}
 	found[2].Kind = "MESSAGE_TOO_LARGE"
 	s.run(time.Hour, found...)

@@ -103,7 +103,7 @@ func (e *entry) messageFindings() (all []Finding) {
 	f := e.Finding
 	for _, subject := range append([]string{f.Subject}, e.Others...) {
 		all = append(all, Finding{
-			ID: f.ID, Severity: cmp.Or(e.Told, f.Severity), Subject: subject, Group: clip(f.Group, maxText),
+			ID: f.ID, Severity: cmp.Or(e.FiredSeverity, f.Severity), Subject: subject, Group: clip(f.Group, maxText),
 			Mirror: f.Mirror, Since: e.Since.UTC().Truncate(time.Second), Incident: e.Key,
 		})
 	}
@@ -113,10 +113,10 @@ func (e *entry) messageFindings() (all []Finding) {
 
 // recordFired records the severity and the findings with which the alert has fired.
 func (e *entry) recordFired() {
-	e.ToldGravity = e.Finding.Urgency()
+	e.FiredUrgency = e.Finding.Urgency()
 	for _, f := range e.messageFindings() {
 		same := func(old Finding) bool { return old.ID == f.ID && old.Subject == f.Subject }
-		e.Named = append(slices.DeleteFunc(e.Named, same), f)
+		e.FiredFindings = append(slices.DeleteFunc(e.FiredFindings, same), f)
 	}
 }
 
@@ -126,8 +126,8 @@ func (l *Tracker) message(now time.Time, event Event, entries []*entry, effects 
 	m.Effects = effects
 	for i, e := range entries {
 		listed := e.messageFindings()
-		if event == Resolved && len(e.Named) > 0 {
-			listed = e.Named
+		if event == Resolved && len(e.FiredFindings) > 0 {
+			listed = e.FiredFindings
 		} else if event == Fired && i < maxDetailed {
 			listed[0].Evidence, listed[0].Fix = e.withOtherSubjects().Evidence, e.Finding.Fix
 		}

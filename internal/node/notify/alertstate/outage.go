@@ -35,7 +35,7 @@ func (o *outage) messages() []Message {
 }
 
 // isOpen reports whether no controller is known to have recorded an outage in the alert table.
-func (s *state) isOpen(o *outage) bool { return o != nil && !slices.Contains(s.Book.Outages, o.ID) }
+func (s *state) isOpen(o *outage) bool { return o != nil && !slices.Contains(s.Table.Outages, o.ID) }
 
 // mergeOutage keeps the outage that is open, or else the one that was recorded last, because the
 // alert table forgets old ones. Two open outages are the same incident, as two groups of brokers
@@ -45,7 +45,7 @@ func (s *state) mergeOutage(other *outage) {
 		if s.isOpen(o) {
 			return maxIDs + len(o.messages())
 		}
-		return slices.Index(s.Book.Outages, o.ID)
+		return slices.Index(s.Table.Outages, o.ID)
 	}
 	if s.Outage == nil || other != nil && cmp.Or(rank(other)-rank(s.Outage), cmp.Compare(other.ID, s.Outage.ID)) > 0 {
 		s.Outage = other
@@ -93,7 +93,7 @@ func (l *Tracker) reportsOutage(now time.Time, responses []Status) bool {
 		s.Outage, l.unshared = &outage{ID: l.newID(), Entry: entry{Key: keyOf(f), Finding: f}}, true
 		l.begin(now, &s.Outage.Entry)
 	}
-	e, earlier := s.Outage.Entry, s.Book.entry(keyOf(f))
+	e, earlier := s.Outage.Entry, s.Table.entry(keyOf(f))
 	if l.o.HasWebhook && s.Outage.Message == nil && lasted >= l.o.Delay && !s.isDeliveredAsFiring(earlier) {
 		e.Finding = f
 		m := l.message(now, Fired, []*entry{&e}, nil)
@@ -105,7 +105,7 @@ func (l *Tracker) reportsOutage(now time.Time, responses []Status) bool {
 // isDeliveredAsFiring reports whether the last message that the webhook received about an entry
 // fired its alert.
 func (s *state) isDeliveredAsFiring(e *entry) bool {
-	return e != nil && e.Told != "" && !slices.ContainsFunc(s.Book.Outbox, func(m Message) bool {
+	return e != nil && e.FiredSeverity != "" && !slices.ContainsFunc(s.Table.Outbox, func(m Message) bool {
 		return !s.isDelivered(m) && m.hasFinding(e.Finding.ID)
 	})
 }
@@ -113,7 +113,7 @@ func (s *state) isDeliveredAsFiring(e *entry) bool {
 // recordOutage moves the open outage into the alert table. The next health check ends it, so that
 // one message reports both its end and the return of the brokers.
 func (l *Tracker) recordOutage(now time.Time) {
-	b, o := &l.state.Book, l.state.Outage
+	b, o := &l.state.Table, l.state.Outage
 	if !l.state.isOpen(o) {
 		return
 	}
@@ -124,10 +124,10 @@ func (l *Tracker) recordOutage(now time.Time) {
 	} else if e.isPresent() && e.Episode != o.Entry.Episode {
 		l.end(now, e)
 	}
-	e.Finding, e.Episode, e.Since, e.Gone = o.Entry.Finding, o.Entry.Episode, o.Entry.Since, 0
+	e.Finding, e.Episode, e.Since, e.AbsentFor = o.Entry.Finding, o.Entry.Episode, o.Entry.Since, 0
 	l.bumpRevision()
-	if o.Message != nil && e.Told == "" {
-		e.Told, e.Tellings, b.Outbox = e.Finding.Severity, e.Tellings+1, append(b.Outbox, *o.Message)
+	if o.Message != nil && e.FiredSeverity == "" {
+		e.FiredSeverity, e.FireCount, b.Outbox = e.Finding.Severity, e.FireCount+1, append(b.Outbox, *o.Message)
 		e.recordFired()
 	}
 	b.Outages = appendID(b.Outages, o.ID)

@@ -53,33 +53,33 @@ func (s *state) isDelivered(m Message) bool { return slices.Contains(s.Delivered
 // compose adds one message to the outbox, with all alerts that are due to fire, or else with all
 // that are due to resolve.
 func (l *Tracker) compose(now time.Time) {
-	b := &l.state.Book
+	b := &l.state.Table
 	if !l.o.HasWebhook || len(b.Outbox) >= maxOutbox || now.Before(l.sender.nextWrite) {
 		return
 	}
 	var began, ended []*entry
 	var overdue bool // firing alerts must not starve resolving ones
 	for _, e := range b.Entries {
-		if e.Due != "" {
+		if e.PendingSeverity != "" {
 			began = append(began, e)
-		} else if e.Told != "" && !e.isActionable() && e.Gone >= l.resolveAfter(e) {
-			ended, overdue = append(ended, e), overdue || e.Gone >= l.resolveAfter(e)+l.o.Delay
+		} else if e.FiredSeverity != "" && !e.isActionable() && e.AbsentFor >= l.resolveAfter(e) {
+			ended, overdue = append(ended, e), overdue || e.AbsentFor >= l.resolveAfter(e)+l.o.Delay
 		}
 	}
 	switch {
 	case len(began) > 0 && !overdue:
 		for _, e := range began {
-			if e.Told == "" {
-				e.Tellings++
+			if e.FiredSeverity == "" {
+				e.FireCount++
 			}
-			e.Told, e.Due, e.Flapped = e.Due, "", 0
+			e.FiredSeverity, e.PendingSeverity, e.Flapped = e.PendingSeverity, "", 0
 			e.recordFired()
 		}
 		b.Outbox = append(b.Outbox, l.message(now, Fired, began, b.effectsOf(began)))
 	case len(ended) > 0:
 		b.Outbox = append(b.Outbox, l.message(now, Resolved, ended, nil))
 		for _, e := range ended {
-			e.Told, e.Named, e.ToldGravity, e.Flapped = "", nil, 0, 0
+			e.FiredSeverity, e.FiredFindings, e.FiredUrgency, e.Flapped = "", nil, 0, 0
 		}
 	default:
 		return
@@ -104,7 +104,7 @@ func (l *Tracker) waiting() (messages []Message) {
 	switch s := &l.state; {
 	case !l.o.HasWebhook:
 	case l.ownsTable:
-		messages = slices.Clone(s.Book.Outbox)
+		messages = slices.Clone(s.Table.Outbox)
 	case !l.view.HasController && s.isOpen(s.Outage):
 		messages = s.Outage.messages()
 	}

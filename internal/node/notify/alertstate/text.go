@@ -26,7 +26,7 @@ func (l *Tracker) firedText(m Message, entries []*entry) string {
 	others := map[string][]string{}
 	for _, e := range entries {
 		f := e.withOtherSubjects()
-		f.Severity, f.Cause = cmp.Or(e.Told, f.Severity), ""
+		f.Severity, f.Cause = cmp.Or(e.FiredSeverity, f.Severity), ""
 		found, others[f.IncidentKey()] = append(found, f), e.Others
 	}
 	health.SortFindings(found)
@@ -47,7 +47,7 @@ func (l *Tracker) firedText(m Message, entries []*entry) string {
 	if len(m.Effects) > 0 {
 		foot += "\nEffects: " + clip(strings.Join(m.Effects, ", "), maxLine) + "."
 	}
-	if slices.ContainsFunc(entries, func(e *entry) bool { return e.Tellings >= flapThreshold }) {
+	if slices.ContainsFunc(entries, func(e *entry) bool { return e.FireCount >= flapThreshold }) {
 		foot += "\nThis alert is flapping, so it resolves only after the problem has been absent for " +
 			humanize.Duration(resolveHoldFactor*l.o.Delay) + "."
 	}
@@ -76,7 +76,7 @@ func (l *Tracker) resolvedText(m Message, entries []*entry) string {
 	var found []health.Finding
 	for _, e := range entries {
 		lead, since := e.messageFindings()[0], e.Since
-		for i, f := range e.Named {
+		for i, f := range e.FiredFindings {
 			if i == 0 || f.ID != lead.ID { // the lead finding of the last firing message with a new id
 				lead = f
 			}
@@ -84,7 +84,7 @@ func (l *Tracker) resolvedText(m Message, entries []*entry) string {
 		}
 		found = append(found, health.Finding{
 			ID: lead.ID, Severity: lead.Severity, Subject: lead.Subject, Topic: lead.Topic, Kind: e.Finding.Kind,
-			For: max(0, m.Time.Sub(since)-e.Gone).Round(time.Second),
+			For: max(0, m.Time.Sub(since)-e.AbsentFor).Round(time.Second),
 		})
 	}
 	health.SortFindings(found)
@@ -96,7 +96,7 @@ func (l *Tracker) resolvedText(m Message, entries []*entry) string {
 		}
 		items = append(items, item{title: line("resolved after "+humanize.Duration(f.For)+": ", text, maxLine)})
 	}
-	return layOut(m.firstLine("✅ Resolved", found[0], len(found)), items, l.state.Book.stillFiring(entries))
+	return layOut(m.firstLine("✅ Resolved", found[0], len(found)), items, l.state.Table.stillFiring(entries))
 }
 
 // stillFiring names a few of the alerts that have fired and are not among those that resolve.
@@ -104,7 +104,7 @@ func (b *alertTable) stillFiring(ended []*entry) string {
 	const most = 3
 	var open []string
 	for _, e := range b.Entries {
-		if e.Told != "" && !slices.Contains(ended, e) {
+		if e.FiredSeverity != "" && !slices.Contains(ended, e) {
 			open = append(open, e.Finding.ID+" "+quoted(e.Finding.Subject))
 		}
 	}

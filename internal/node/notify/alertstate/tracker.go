@@ -81,8 +81,8 @@ func (c ballot) compare(d ballot) int {
 // state is what a broker stores. Later releases may only add fields.
 type state struct {
 	ClusterID string
-	Accepted  ballot // the highest ballot that the broker has seen
-	Book      alertTable
+	Accepted  ballot     // the highest ballot that the broker has seen
+	Table     alertTable `json:"Book"`
 	Outage    *outage
 	Delivered []string // ids of messages, oldest first
 }
@@ -123,8 +123,8 @@ func (l *Tracker) newID() string {
 // bumpRevision marks a change of the alert table that a successor must know. Other changes are sent
 // along with the next such change, so that an idle cluster writes and sends nothing.
 func (l *Tracker) bumpRevision() {
-	l.state.Book.Keeper = l.ballot
-	l.state.Book.Revision++
+	l.state.Table.Owner = l.ballot
+	l.state.Table.Revision++
 	l.unshared = true
 }
 
@@ -150,17 +150,17 @@ func (l *Tracker) merge(encoded []byte) (accepted ballot, _ error) {
 	if err := json.Unmarshal(encoded, &other); err != nil {
 		return ballot{}, err
 	}
-	if other.ClusterID != s.ClusterID || slices.Contains(other.Book.Entries, nil) {
+	if other.ClusterID != s.ClusterID || slices.Contains(other.Table.Entries, nil) {
 		return ballot{}, errors.New("the alert state is corrupt, or belongs to another cluster")
 	}
 	if other.Accepted.compare(s.Accepted) > 0 {
 		s.Accepted, l.ownsTable = other.Accepted, false
 	}
-	if cmp.Or(other.Book.Keeper.compare(s.Book.Keeper), cmp.Compare(other.Book.Revision, s.Book.Revision)) > 0 {
-		s.Book = other.Book
+	if cmp.Or(other.Table.Owner.compare(s.Table.Owner), cmp.Compare(other.Table.Revision, s.Table.Revision)) > 0 {
+		s.Table = other.Table
 	}
 	s.mergeOutage(other.Outage)
-	for _, m := range slices.Concat(s.Book.Outbox, s.Outage.messages()) {
+	for _, m := range slices.Concat(s.Table.Outbox, s.Outage.messages()) {
 		if slices.Contains(other.Delivered, m.ID) {
 			s.Delivered = appendID(s.Delivered, m.ID)
 		}
@@ -208,7 +208,7 @@ func (l *Tracker) updateTable(now time.Time) {
 		l.observe(now, min(max(now.Sub(l.observed), 0), maxStep), *l.result)
 		l.result, l.observed = nil, now
 	}
-	if b := &l.state.Book; slices.ContainsFunc(b.Outbox, l.state.isDelivered) {
+	if b := &l.state.Table; slices.ContainsFunc(b.Outbox, l.state.isDelivered) {
 		b.Outbox = slices.DeleteFunc(b.Outbox, l.state.isDelivered)
 		l.bumpRevision()
 	}
