@@ -188,7 +188,7 @@ func (dir *directory) expireStrays(ctx context.Context) time.Duration {
 		if left := dir.timeLeft(s); left > 0 {
 			wait = min(wait, max(left, time.Second), time.Minute) // the clock may stall, or catch up
 		} else if ctx.Err() == nil && !dir.hasKeepFile(s.Path) {
-			if err := dir.deleteStray(s, "set aside "+dir.o.StrayTTL.String()+" ago"); err != nil {
+			if err := dir.deleteStray(s, "became a stray log "+dir.o.StrayTTL.String()+" ago"); err != nil {
 				dir.reportUnlink(s.Path, err)
 				dir.o.Logger.Warn("cannot remove the files of a deleted log", "dir", s.Path, "err", err)
 				wait = min(wait, time.Minute)

@@ -204,7 +204,8 @@ func clientsPage(v *request) error {
 				failures = append(failures, []any{brokerLink(b.ID), f.Listener, f.Mechanism, f.Total})
 			}
 		}
-		tableIfAny(v, "Failed logins", "Broker, Listener, Mechanism, Since start", failures)
+		// The table's key in exports is "failed_logins".
+		tableIfAny(v, "Failed logins", "Broker, Listener, Mechanism, Since start", failures).Title = "Failed authentications"
 	}
 	tableIfAny(v, "API versions", "Client, Host, Lowest in use", versions)
 	tableIfAny(v, "Telemetry", "Client, Host, Metric, Value", metrics)

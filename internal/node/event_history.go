@@ -51,9 +51,9 @@ func (n *Node) recordStart() {
 	case !slices.Contains(start.KnownRuns, before.Incarnation):
 		severity, text = health.Warning, text+" with other log directories than those of its last run"
 	case start.Clean:
-		text += " after a clean stop"
+		text += " after a clean shutdown"
 	default:
-		severity, text = health.Warning, text+" after an unclean stop"
+		severity, text = health.Warning, text+" after an unclean shutdown"
 	}
 	if n.o.Version != "" {
 		text += " (version " + n.o.Version + ")"

@@ -50,6 +50,6 @@ func TestEventHistorySurvivesKillsAndNeedsNoQuorum(t *testing.T) {
 	c.Broker(1).Kill()
 	c.Broker(2).Kill()
 	c.Start()
-	awaitEvents(t, c, 2, append(changes, `broker 1 started after an unclean stop`, `broker 2 started after an unclean`,
-		`(?s)broker 3 stopped on request.*broker 3 started after a clean stop`)...)
+	awaitEvents(t, c, 2, append(changes, `broker 1 started after an unclean shutdown`, `broker 2 started after an unclean`,
+		`(?s)broker 3 stopped on request.*broker 3 started after a clean shutdown`)...)
 }
