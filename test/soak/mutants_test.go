@@ -27,7 +27,7 @@ var mutants = []struct {
 	text      string // the run continues until a violation contains it
 }{
 	{"trims-another-topic-too", invDurability, "trim,drain a broker", ""},
-	{"mutant-own-default-in-force", invDurability, "a broker loses its settings", ""},
+	{"mutant-own-default-in-effect", invDurability, "a broker loses its settings", ""},
 	// The standby may show this fault first, which violates another invariant.
 	{"mutant-stable-offset-ignores-txns", invDurability, "compaction,a tombstone is deleted,a backup is deleted", "main: "},
 	{"grants-too-much", invDurability, "grant", "nobody has granted"},
