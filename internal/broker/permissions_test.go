@@ -22,7 +22,7 @@ import (
 var recordKafkaCodes = flag.String("record-rights", "",
 	"rewrite "+kafkaCodesFile+" from the Apache Kafka at this address, which has the settings of startSecured")
 
-const kafkaCodesFile = "testdata/kafka-refusals.tsv"
+const kafkaCodesFile = "testdata/kafka-acl-errors.tsv"
 
 // kafkaDefects are recorded in place of the cases in which Kafka 4.4 returns an internal error or
 // no response.

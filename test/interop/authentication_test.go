@@ -51,17 +51,17 @@ type authAttempt struct {
 // and a wrong secret. Only alice may write, so a stored record confirms the principal.
 func TestEveryClientAuthenticatesWithEveryMechanism(t *testing.T) {
 	all, admin := securedBroker(t)
-	python := []string{tool(t, "PYTHON"), filepath.Join("clients", "logins.py")}
+	python := []string{tool(t, "PYTHON"), filepath.Join("clients", "authentication.py")}
 	for _, c := range []struct {
 		name        string
 		try         func(*testing.T, []authAttempt) []string
 		unsupported string // methods that the client does not support
 	}{
-		{"java", inProcess(append([]string{"java"}, javaArgs(tool(t, "KAFKA_JARS"), "clients/Logins.java")...)...), ""},
+		{"java", inProcess(append([]string{"java"}, javaArgs(tool(t, "KAFKA_JARS"), "clients/Authentication.java")...)...), ""},
 		{"kcat", oneByOne(kcatAuthenticate), byDelegationToken + " OAUTHBEARER"},
 		{"confluent-kafka-python", inProcess(append(python, "confluent")...), byDelegationToken},
 		{"kafka-python", inProcess(append(python, "kafka-python")...), byDelegationToken},
-		{"kafkajs", inProcess("node", filepath.Join(tool(t, "NODE_CLIENTS"), "kafkajs_logins.js")), byDelegationToken},
+		{"kafkajs", inProcess("node", filepath.Join(tool(t, "NODE_CLIENTS"), "kafkajs_authentication.js")), byDelegationToken},
 		{"franz-go", oneByOne(franzAuthenticate), ""},
 		{"sarama", oneByOne(saramaAuthenticate), byDelegationToken},
 		{"kafka-go", oneByOne(kafkaGoAuthenticate), byDelegationToken + " OAUTHBEARER"},

@@ -13,10 +13,10 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// TestSingleSignOnInChromium runs clients/console_signon.js. The console and the provider have
+// TestSingleSignOnInChromium runs clients/console_sso.js. The console and the provider have
 // different loopback addresses, so the browser treats them as two sites.
 func TestSingleSignOnInChromium(t *testing.T) {
-	script, chromium := filepath.Join(tool(t, "NODE_CLIENTS"), "console_signon.js"), tool(t, "CHROMIUM")
+	script, chromium := filepath.Join(tool(t, "NODE_CLIENTS"), "console_sso.js"), tool(t, "CHROMIUM")
 	free, provider, own := proc.FreeAddrs(t), ssotest.Start(t), certstest.NewCA("ca").Issue("broker")
 	args := []string{"--listen", free[0], "--http-addr", "https://" + free[1]}
 	for _, set := range append(provider.Settings(t), "authorizer.class.name=karst", "super.users=User:ANONYMOUS;User:ann",

@@ -16,8 +16,8 @@ var assets embed.FS
 var (
 	//go:embed page.html
 	pageSource string
-	//go:embed pieces.html
-	piecesSource string
+	//go:embed components.html
+	componentsSource string
 )
 
 var templates = sync.OnceValue(func() *template.Template {
@@ -25,7 +25,7 @@ var templates = sync.OnceValue(func() *template.Template {
 		"cell": cellOf, "prose": proseOf, "visible": EscapeControls, "icon": icon,
 		"actions": (*Page).actions, "query": (*Page).queryForm, "blocks": (*Page).shownBlocks,
 	})
-	return template.Must(t.Parse(pageSource + piecesSource))
+	return template.Must(t.Parse(pageSource + componentsSource))
 })
 
 // Assets serves the files below /assets/. Browsers revalidate each file at every use, and download

@@ -115,7 +115,7 @@ func kafkaResults(t *testing.T) (all []configuration) {
 	cases := filepath.Join(t.TempDir(), "cases.json")
 	must(os.WriteFile(cases, orFail(json.Marshal(all))(t), 0o600))
 	java := exec.CommandContext(t.Context(), "java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
-		"-Dfile.encoding=UTF-8", "-cp", os.Getenv("KAFKA_JARS")+"/*", "testdata/Referee.java", filepath.Dir(cases))
+		"-Dfile.encoding=UTF-8", "-cp", os.Getenv("KAFKA_JARS")+"/*", "testdata/EvaluateConfigs.java", filepath.Dir(cases))
 	java.Stderr = t.Output()
 	must(java.Run())
 	must(json.Unmarshal(orFail(os.ReadFile(cases))(t), &all))

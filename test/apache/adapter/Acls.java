@@ -11,7 +11,7 @@ import org.apache.kafka.common.requests.*;
 import org.apache.kafka.server.authorizer.AclCreateResult;
 import org.apache.kafka.server.authorizer.AclDeleteResult;
 
-/** Stands in for a broker's Authorizer, through which tests set up their ACLs. */
+/** A fake of a broker's Authorizer, through which tests set up their ACLs. */
 public record Acls(Node node) {
     private static final short VERSION = 3;
 

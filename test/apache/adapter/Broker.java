@@ -11,7 +11,7 @@ import org.apache.kafka.common.network.ListenerName;
 import org.apache.kafka.common.requests.DescribeDelegationTokenResponse;
 import org.apache.kafka.common.utils.Utils;
 
-/** Stands in for BrokerServer, and for those of its parts for which it returns itself. */
+/** A fake of BrokerServer, and of those of its parts for which it returns itself. */
 public record Broker(Shared sharedServer, Node node) {
     public Object dataPlaneRequestProcessor() { return this; }
     public Object groupConfigManager() { return this; }

@@ -16,7 +16,7 @@ import org.apache.kafka.common.requests.DescribeQuorumRequest;
 class Cluster {
     final Trial trial;
     final String id;
-    /** Begins the names of its files. Some tests give all their clusters one id. */
+    /** The prefix of its file names. Some tests give all their clusters one id. */
     final String filePrefix = UUID.randomUUID().toString().substring(0, 8);
     private final Map<Integer, Node> nodes = new ConcurrentSkipListMap<>();
 
@@ -51,7 +51,7 @@ class Cluster {
     }
 
     /**
-     * Tests start their brokers at once. The others wait here until the founder is ready. Broker 0 is preferred,
+     * Tests start their brokers concurrently. The others wait here until the founder is ready. Broker 0 is preferred,
      * because the founder of two brokers is the only voter, and tests stop broker 1.
      */
     void start(Node node, Map<String, ?> settings) throws Exception {

@@ -6,7 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.util.HashMap;
 import org.apache.kafka.controller.ResultOrError;
 
-/** Stands in for ControllerServer and its parts. It has no process: any running broker answers. */
+/** A fake of ControllerServer and its parts. It has no process: any running broker responds. */
 public record Controller(Shared sharedServer, Cluster cluster) {
     public Object controller() { return this; }
     public Object raftLog() { return this; }

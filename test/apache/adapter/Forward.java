@@ -8,24 +8,24 @@ import org.objenesis.ObjenesisHelper;
 import scala.jdk.javaapi.CollectionConverters;
 
 /**
- * Passes a call on one of Kafka's objects to the stand-in's public method of the same name. Kafka's
- * types change between versions, so a stand-in returns plain values, which are converted here.
+ * Passes a call on one of Kafka's objects to the fake's public method of the same name. Kafka's
+ * types change between versions, so a fake returns plain values, which are converted here.
  */
 public class Forward {
-    public static Object call(Object standIn, Class<?> owner, String name, Class<?>[] types, Object[] args)
+    public static Object call(Object fake, Class<?> owner, String name, Class<?>[] types, Object[] args)
             throws Throwable {
-        return call(standIn, owner.getDeclaredMethod(name, types), args);
+        return call(fake, owner.getDeclaredMethod(name, types), args);
     }
 
-    /** A stand-in's method may leave out trailing parameters. The one that takes the most is called. */
-    private static Object call(Object standIn, Method asked, Object[] args) throws Throwable {
+    /** A fake's method may leave out trailing parameters. The one that takes the most is called. */
+    private static Object call(Object fake, Method asked, Object[] args) throws Throwable {
         String name = asked.getName();
-        Method best = Stream.ofNullable(standIn).flatMap(s -> Stream.of(s.getClass().getMethods()))
+        Method best = Stream.ofNullable(fake).flatMap(s -> Stream.of(s.getClass().getMethods()))
             .filter(method -> method.getName().equals(name) && accepts(method, args))
             .max(Comparator.comparing(Method::getParameterCount))
             .orElseThrow(() -> Trial.current().needsInternals(asked.getDeclaringClass().getSimpleName() + "." + name));
         try {
-            Object value = best.invoke(standIn, Arrays.copyOf(args, best.getParameterCount()));
+            Object value = best.invoke(fake, Arrays.copyOf(args, best.getParameterCount()));
             return convert(value, asked.getGenericReturnType());
         } catch (InvocationTargetException e) {
             throw e.getCause();
@@ -41,7 +41,7 @@ public class Forward {
         return true;
     }
 
-    /** A null becomes an empty option. A value with no other conversion becomes the stand-in of a new object. */
+    /** A null becomes an empty option. A value with no other conversion becomes the fake of a new object. */
     static Object convert(Object value, Type wanted) throws ReflectiveOperationException {
         Class<?> type = (Class<?>) (wanted instanceof ParameterizedType p ? p.getRawType() : wanted);
         Type element = wanted instanceof ParameterizedType p ? p.getActualTypeArguments()[0] : Object.class;
@@ -65,7 +65,7 @@ public class Forward {
                 (proxy, method, args) -> call(value, method, args == null ? new Object[0] : args));
         }
         Object shell = ObjenesisHelper.newInstance(type);
-        type.getField("standIn").set(shell, value);
+        type.getField("fake").set(shell, value);
         return shell;
     }
 }

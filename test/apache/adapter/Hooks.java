@@ -14,11 +14,11 @@ import org.junit.jupiter.api.extension.TestTemplateInvocationContext;
 public class Hooks {
     private static final Map<String, Deque<KeyPair>> KEYS = new HashMap<>();
 
-    /** Returns the stand-in for a new object of one of Patch.ROOTS, given its constructor's arguments. */
-    public static Object standIn(String root, Object[] args) throws ReflectiveOperationException {
+    /** Returns the fake for a new object of one of Patch.ROOTS, given its constructor's arguments. */
+    public static Object fake(String root, Object[] args) throws ReflectiveOperationException {
         if (root.equals("EmbeddedKafkaCluster")) return new StreamsCluster(args);
         if (root.equals("SharedServer")) return new Shared((AbstractConfig) args[0], (MetaPropertiesEnsemble) args[1]);
-        var shared = (Shared) args[0].getClass().getField("standIn").get(args[0]);
+        var shared = (Shared) args[0].getClass().getField("fake").get(args[0]);
         var cluster = Trial.current().cluster(shared.metaPropsEnsemble().clusterId().get());
         if (root.equals("BrokerServer")) return new Broker(shared, cluster.node(shared.config().getInt("node.id")));
         cluster.controllerSettings = shared.config().originals();
@@ -60,7 +60,7 @@ public class Hooks {
         return (separate.isEmpty() ? all : separate).stream();
     }
 
-    /** Making keys would take longer than most tests, so eight take turns. */
+    /** Generating keys would take longer than most tests, so eight keys are reused in turn. */
     public static synchronized KeyPair keyPair(String algorithm) throws NoSuchAlgorithmException {
         var ring = KEYS.computeIfAbsent(algorithm, key -> new ArrayDeque<>());
         var generator = KeyPairGenerator.getInstance(algorithm);

@@ -9,7 +9,7 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.message.*;
 import org.apache.kafka.common.network.ListenerName;
 
-/** Stands in for a broker's MetadataCache. For a stopped broker, another one answers. */
+/** A fake of a broker's MetadataCache. For a stopped broker, another one responds. */
 public record Metadata(Node node) {
     public record Leadership(int leader, int leaderEpoch, List<Integer> isr) { }
 

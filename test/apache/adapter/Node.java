@@ -13,14 +13,14 @@ import org.apache.kafka.common.utils.Utils;
 
 /** One broker of a test: a `kctl serve` that can be stopped, and started again on the same ports. */
 class Node {
-    /** The network namespace is the run's own, and these lie below the ports of outgoing connections. */
+    /** The run has its own network namespace, and these ports are below the ephemeral range. */
     private static final Queue<Integer> FREE_PORTS =
         new ConcurrentLinkedQueue<>(IntStream.range(28000, 32000).boxed().toList());
 
     final Cluster cluster;
     final int id;
     volatile Settings settings;
-    /** Whether the test takes the broker for running. Without a quorum, it is up before it is ready. */
+    /** Whether the test considers the broker to be running. Without a quorum, it is up before it is ready. */
     volatile boolean up;
     volatile boolean everStarted;
 

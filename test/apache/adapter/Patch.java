@@ -6,8 +6,8 @@ import javassist.expr.ExprEditor;
 import javassist.expr.MethodCall;
 
 /**
- * Writes changed copies of a few of Kafka's classes, which then stand first on the class path. No
- * test method is changed. A class that a version of Kafka lacks is passed over.
+ * Writes changed copies of a few of Kafka's classes, which then come first on the class path. No
+ * test method is changed. A class that a version of Kafka does not have is skipped.
  */
 public class Patch {
     private static final String K = "org.apache.kafka.";
@@ -16,11 +16,11 @@ public class Patch {
     private static final String SERVER_HARNESS = "kafka.integration.KafkaServerTestHarness";
     private static final String STREAMS_CLUSTER = K + "streams.integration.utils.EmbeddedKafkaCluster";
 
-    /** Tests construct these. Their constructors ask Hooks for a stand-in. */
+    /** Tests construct these. Their constructors ask Hooks for a fake. */
     private static final List<String> ROOTS = List.of(
         "kafka.server.SharedServer", "kafka.server.BrokerServer", "kafka.server.ControllerServer", STREAMS_CLUSTER);
 
-    /** Tests reach these through a root. Forward wraps them around what a stand-in returns. */
+    /** Tests reach these through a root. Forward wraps them around what a fake returns. */
     private static final List<String> PARTS = List.of(
         "kafka.cluster.Partition",
         "kafka.log.LogManager",
@@ -91,7 +91,7 @@ public class Patch {
         for (CtClass part : existing(PARTS)) hollow(part);
         for (CtClass root : existing(ROOTS)) {
             hollow(root);
-            String body = "standIn = adapter.Hooks.standIn(\"" + root.getSimpleName() + "\", $args);";
+            String body = "fake = adapter.Hooks.fake(\"" + root.getSimpleName() + "\", $args);";
             if (root.getName().equals(STREAMS_CLUSTER)) {
                 String mockTime = root.getField("time").getType().getName();
                 body += "time = new " + mockTime + "(adapter.Hooks.clockStart($args), 0L);";
@@ -123,13 +123,13 @@ public class Patch {
             m -> m.setBody("adapter.Hooks.tolerate(\"the metrics of reauthentication are not checked\");"));
     }
 
-    /** Makes every instance method forward to the object in the new field standIn. */
+    /** Makes every instance method forward to the object in the new field fake. */
     private void hollow(CtClass type) throws Exception {
-        type.addField(CtField.make("public Object standIn;", type));
+        type.addField(CtField.make("public Object fake;", type));
         for (CtMethod m : type.getDeclaredMethods()) {
             if ((m.getModifiers() & (Modifier.STATIC | Modifier.ABSTRACT | Modifier.PRIVATE)) != 0) continue;
             if (m.getName().contains("$default$")) continue; // Scala's default arguments
-            m.setBody("return ($r) adapter.Forward.call(standIn, $class, \"" + m.getName() + "\", $sig, $args);");
+            m.setBody("return ($r) adapter.Forward.call(fake, $class, \"" + m.getName() + "\", $sig, $args);");
         }
         changed.add(type);
     }

@@ -9,7 +9,7 @@ import java.util.function.Supplier;
 
 /**
  * Replaces a test's principal builder, which Karst cannot run. It passes each plain connection on
- * to the broker, after logging in as the user that the builder names.
+ * to the broker, after authenticating as the user that the builder names.
  */
 record Relay(int port, int brokerPort, Supplier<String> user) {
     private interface Work {

@@ -12,7 +12,7 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.message.*;
 import org.apache.kafka.storage.internals.log.ProducerStateEntry;
 
-/** Stands in for Partition, UnifiedLog and ProducerStateManager on one broker. */
+/** A fake of Partition, UnifiedLog and ProducerStateManager on one broker. */
 public record Replica(Node node, TopicPartition id) {
     public record Producer(long producerId, short producerEpoch) { }
 
@@ -46,7 +46,7 @@ public record Replica(Node node, TopicPartition id) {
         return found;
     }
 
-    /** No request tells a follower's log end, so this reads the newest segment, which may end in zeros. */
+    /** No request returns a follower's log end, so this reads the newest segment, which may end in zeros. */
     public long logEndOffset() throws IOException {
         final int lengthAt = 8, lengthEnd = 12, lastOffsetDeltaAt = 23, headerBytes = 61;
         File newest = Stream.ofNullable(dir()).flatMap(dir -> Stream.of(dir.listFiles()))

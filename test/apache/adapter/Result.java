@@ -37,7 +37,7 @@ record Result(Outcome outcome, String name, String detail) {
         return outcome + " " + name + (detail.isEmpty() ? "" : ": " + detail.replaceAll("\\s+", " "));
     }
 
-    /** Takes all results of a method at once, because a continued run omits every method that has a line. */
+    /** Writes all results of a method together, because a resumed run omits every method that has a line. */
     static synchronized void save(List<Result> results) {
         try {
             Files.write(FILE, results.stream().map(Result::toString).toList(), StandardOpenOption.APPEND);

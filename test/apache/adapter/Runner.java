@@ -19,7 +19,7 @@ import org.junit.platform.launcher.core.LauncherFactory;
 
 /** Runs the test methods of one version of Kafka that have no result yet, several at a time. */
 public class Runner {
-    /** A test method. Jobs that share a lock never run at once. */
+    /** A test method. Jobs that share a lock never run concurrently. */
     record Job(String name, Class<?> type, Method method, List<String> locks) { }
 
     /** How long a test may take for one set of parameters. */

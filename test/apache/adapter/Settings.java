@@ -12,9 +12,9 @@ import org.apache.kafka.common.security.auth.KafkaPrincipalBuilder;
 import org.apache.kafka.common.security.auth.PlaintextAuthenticationContext;
 import org.apache.kafka.common.utils.Utils;
 
-/** Turns the server properties of a test into those of one start of `kctl serve`. */
+/** Turns the server properties of a test into those of one run of `kctl serve`. */
 class Settings {
-    /** The stand-ins send their requests to this listener, as this super user if there are ACLs. */
+    /** The fakes send their requests to this listener, as this super user if there are ACLs. */
     static final String OWN_LISTENER = "ADAPTER";
     static final String OWN_USER = "adapter";
 

@@ -3,7 +3,7 @@ package adapter;
 import org.apache.kafka.common.config.AbstractConfig;
 import org.apache.kafka.metadata.properties.MetaPropertiesEnsemble;
 
-/** Stands in for SharedServer, which brings a node's settings and cluster id, and for its MetadataLoader. */
+/** A fake of SharedServer, which brings a node's settings and cluster id, and of its MetadataLoader. */
 public record Shared(AbstractConfig config, MetaPropertiesEnsemble metaPropsEnsemble) {
     public void stopForBroker() { }
     public void stopForController() { }

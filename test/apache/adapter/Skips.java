@@ -4,7 +4,7 @@ import adapter.Result.Outcome;
 import java.util.*;
 import java.util.regex.Pattern;
 
-/** The tests that skips.txt leaves out. It refuses a test without one of the four reasons. */
+/** The tests that skips.txt leaves out. It rejects a test without one of the four reasons. */
 class Skips {
     private final Map<Pattern, Result> reasons = new LinkedHashMap<>();
 

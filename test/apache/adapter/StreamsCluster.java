@@ -12,7 +12,7 @@ import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.common.Uuid;
 import org.apache.kafka.common.utils.Utils;
 
-/** Stands in for the EmbeddedKafkaCluster of the tests of Kafka Streams. */
+/** A fake of the EmbeddedKafkaCluster of the tests of Kafka Streams. */
 public class StreamsCluster {
     private static final Map<String, Object> DEFAULTS = Map.of(
         "listeners", "PLAINTEXT://localhost:0",

@@ -25,7 +25,7 @@ class Wire implements Closeable {
         socket.setSoTimeout(40_000);
     }
 
-    /** Logs in with an unsigned OAuth token, which needs no stored user. */
+    /** Authenticates with an unsigned OAuth token, which needs no stored user. */
     void logIn(String user) throws IOException {
         long now = System.currentTimeMillis() / 1000;
         String claims = "{\"sub\":\"%s\",\"iat\":%d,\"exp\":%d}".formatted(user, now, now + 3600);

@@ -4,10 +4,10 @@
  *
  * <p>Those tests construct brokers in their own JVM, and look into them for ports, leaders and
  * offsets. {@link Patch} therefore empties Kafka's server classes, and {@link Forward} passes each
- * call on them to a stand-in: {@link Broker}, {@link Controller}, {@link Shared}, {@link Metadata},
+ * call on them to a fake: {@link Broker}, {@link Controller}, {@link Shared}, {@link Metadata},
  * {@link Replica}, {@link Acls} or {@link StreamsCluster}. Their public methods have Kafka's names,
- * and are found by reflection. They answer by asking a {@link Node}, which is one process. A test
- * that fails after it has called a method that they lack counts as needing Kafka's internals.
+ * and are found by reflection. They respond by querying a {@link Node}, which is one process. A test
+ * that fails after it has called a method that they omit counts as needing Kafka's internals.
  *
  * <p>{@link Runner} reads classes.txt and skips.txt, and runs each test method as a {@link Trial}
  * with clusters of its own.

@@ -10,7 +10,7 @@ import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** Consumers of busy_groups_test.go. Arguments: bootstrap servers, and groups whose names say how they work. */
+/** Consumers of busy_groups_test.go. Arguments: bootstrap servers, and groups whose names describe how they work. */
 public class BusyMembers {
     public static void main(String[] args) {
         for (String group : List.of(args).subList(1, args.length)) {

@@ -9,8 +9,8 @@ import org.apache.kafka.streams.kstream.*;
 import org.apache.kafka.streams.state.Stores;
 
 /**
- * The Java applications that move with a mirror: a member of the group "java", and the Kafka Streams
- * application "counter". One JVM runs them for all sources. It answers each line on stdin with "ok"
+ * The Java applications that migrate with a mirror: a member of the group "java", and the Kafka Streams
+ * application "counter". One JVM runs them for all sources. It responds to each line on stdin with "ok"
  * or an error. The fields of a line are separated by tabs:
  *
  *   start FILE BOOTSTRAP GROUP_PROTOCOL TOPIC,TOPIC... STATE_DIR
@@ -58,8 +58,8 @@ public class MirrorApplications {
     }
 
     /**
-     * Counts the keys of shop.txn-0 twice. The store on disk goes on from the offset of its changelog
-     * that it has noted; the store in memory reads its changelog from the start.
+     * Counts the keys of shop.txn-0 twice. The store on disk resumes from the changelog offset
+     * in its checkpoint; the store in memory reads its changelog from the start.
      */
     static KafkaStreams counter(String bootstrap, String stateDir) {
         var builder = new StreamsBuilder();

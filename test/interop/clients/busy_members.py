@@ -1,4 +1,4 @@
-"""Consumers of busy_groups_test.go. Arguments: bootstrap servers, and groups whose names say how they work."""
+"""Consumers of busy_groups_test.go. Arguments: bootstrap servers, and groups whose names describe how they work."""
 import os
 import sys
 import threading
@@ -52,7 +52,7 @@ def consume(group, member):
             time.sleep(0.2)
             producer.commit_transaction()
         except futures.TimeoutError:
-            # librdkafka waits without end for a coordinator that has left the metadata (its issue 5511).
+            # librdkafka waits indefinitely for a coordinator that has left the metadata (its issue 5511).
             producer = new_producer(member)
         except KafkaException as e:
             if e.args[0].fatal():

@@ -99,7 +99,7 @@ async function main() {
   page.setDefaultTimeout(60000);
   await page.goto("/");
   await submit(page, "Log in", { user: "admin", password: "secret" });
-  await page.getByRole("button", { name: "Live" }).click(); // pages stand still to be inspected
+  await page.getByRole("button", { name: "Live" }).click(); // stops the refresh, so that pages can be inspected
   const logOut = await page.getByRole("button", { name: "Log out" }).boundingBox();
   assert(logOut.y + logOut.height <= 800, "Log out is below the fold");
   await reassignment(page);

@@ -22,8 +22,8 @@ async function allowViewer({ admin }) {
   await admin.createAcls({ acl });
 }
 
-// refused sends the form that page shows as the viewer, with the viewer's own token.
-async function refused(page, { viewer }, permission) {
+// assertDenied submits the page's form as the viewer, with the viewer's own token, and expects a denial.
+async function assertDenied(page, { viewer }, permission) {
   const form = await page.locator(".opened form").evaluate((f) => Object.fromEntries(new FormData(f)));
   await viewer.goto("/topics");
   form.token = await viewer.locator("[name=token]").first().inputValue();
@@ -45,7 +45,7 @@ async function mirror(page, kit) {
   await follow(page, "old");
   await follow(page, "Pause");
   assert.match(await page.innerText("#lead"), /Mirror old will stop copying 1 topic\./);
-  await refused(page, kit, "Alter");
+  await assertDenied(page, kit, "Alter");
   await shows(viewer, "/mirrors?mirror=old", "MIRRORING");
   assert.equal(await viewer.locator("#tabs").count(), 0);
   await inspect(page, "pause-plan");
@@ -57,7 +57,7 @@ async function mirror(page, kit) {
   await follow(page, "Resume");
   await said(page, "warn", /topic settings that delete records/);
   assert.match(await page.innerText("#pending_deletions"), /retention\.ms/);
-  await refused(page, kit, "Alter");
+  await assertDenied(page, kit, "Alter");
   await inspect(page, "resume-plan");
   await plain.goto(page.url());
   await submit(plain, "Resume mirror");
@@ -72,7 +72,7 @@ async function backUpAndRestore(page, kit) {
   assert.equal(await viewer.locator("#tabs").count(), 0);
   await page.goto("/backups");
   await follow(page, "Back up now");
-  await refused(page, kit, "Alter");
+  await assertDenied(page, kit, "Alter");
   await inspect(page, "backup-plan");
   await page.getByLabel("Keep this backup").check();
   await submit(page, "Start backup");
@@ -89,7 +89,7 @@ async function backUpAndRestore(page, kit) {
   await page.getByLabel("Topic to restore").fill("ledger");
   await submit(page, "Preview", { as: "ledger-restored" });
   assert.match(await page.innerText("#lead"), /The topic ledger will be restored as ledger-restored/);
-  await refused(page, kit, "Alter");
+  await assertDenied(page, kit, "Alter");
   assert(!(await admin.listTopics()).includes("ledger-restored"));
   await inspect(page, "restore-plan");
   await submit(page, "Start restore");
@@ -120,7 +120,7 @@ async function skip(page, kit) {
 
   await consumer.disconnect();
   await shows(page, page.url(), "Skip this record");
-  await refused(page, kit, "Read");
+  await assertDenied(page, kit, "Read");
   assert.equal(await committed(), "0");
   assert.equal(await page.locator("#record ~ .opened").count(), 1); // the record comes before the button
   await inspect(page, "skip-plan");

@@ -67,7 +67,7 @@ async function logIn(browser, options, user = "ops") {
   await page.goto("/");
   if (options.javaScriptEnabled) await inspect(page, "login");
   await submit(page, "Log in", { user, password: "secret" });
-  if (options.javaScriptEnabled) await page.getByRole("button", { name: "Live" }).click(); // pages stand still to be inspected
+  if (options.javaScriptEnabled) await page.getByRole("button", { name: "Live" }).click(); // stops the refresh, so that pages can be inspected
   return page;
 }
 
@@ -87,13 +87,13 @@ async function inspect(page, name) {
   }
 }
 
-// The read model may be a few seconds old.
+// The cluster view may be a few seconds old.
 async function shows(page, path, ...texts) {
   for (const end = Date.now() + 30000; ; await page.waitForTimeout(200)) {
     await page.goto(path);
     const shown = await page.innerText("main");
     if (texts.every((text) => shown.includes(text))) break;
-    assert(Date.now() < end, `${path} lacks one of ${texts}:\n${shown}`);
+    assert(Date.now() < end, `${path} is missing one of ${texts}:\n${shown}`);
   }
   assert.equal(await page.locator("body script, main img, [onload], [onerror], [href^=javascript]").count(), 0, path);
 }

@@ -1,10 +1,10 @@
-// The steps of console_browser.js that try what all pages share: refreshing, charts, actions, the frame.
+// The steps of console_browser.js that test what all pages share: refreshing, charts, actions and the layout.
 const assert = require("node:assert/strict");
 
 const tile = (page, label) => page.locator(`dt:text-is("${label}") + dd`);
 const background = (page) => page.evaluate("getComputedStyle(document.body).backgroundColor");
 
-// until asks the page to refresh, as a tab does that comes back into view, until the locator is there.
+// until refreshes the page, as a tab does when it becomes visible again, until the locator matches.
 async function until(page, locator) {
   for (const end = Date.now() + 60000; !(await locator.isVisible()); await page.waitForTimeout(200)) {
     assert(Date.now() < end, `no refresh brought ${locator}`);

@@ -1,8 +1,8 @@
-// Takes pictures of the console for people to look at: every page, light and dark, at 1360 and 390
+// Takes screenshots of the console for manual review: every page, light and dark, at 1360 and 390
 // pixels, and contact sheets of them (sheet-*.png). It starts brokers of its own.
 //   node console_shots.js CHROMIUM KCTL DIR [PATTERN]
-// PATTERN chooses pictures by names such as empty-overview, healthy-topic, down-broker-3 (one of three
-// brokers killed) and lost-topics (two). clerk-* and watcher-* are what users with few rights see.
+// PATTERN selects screenshots by names such as empty-overview, healthy-topic, down-broker-3 (one of three
+// brokers killed) and lost-topics (two). clerk-* and watcher-* are what users with few permissions see.
 // LOAD_SECONDS lets the charts fill first.
 const { execFile, spawn } = require("node:child_process");
 const { once } = require("node:events");

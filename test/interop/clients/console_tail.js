@@ -69,7 +69,7 @@ async function pinnedList(page) {
   await inspect(page, "neighbours");
 }
 
-// A page whose partition has no leader in time says so, and a later page has its records.
+// A page whose partition has no leader in time reports that, and a later page has its records.
 async function searchDuringLeaderChange(page) {
   await page.goto("/topic/messages?name=t&where=n>=0");
   const found = await shown(page);

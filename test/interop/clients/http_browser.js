@@ -57,7 +57,7 @@ async function origins(page, pageURL, otherURL, api, manual) {
   await write("secret");
   await page.goto(otherURL);
   assert.deepEqual(await attempts(), Array(5).fill("blocked"));
-  // A name of the page's own that leads to the broker makes it the same origin.
+  // If the page's own host name resolves to the broker, both have the same origin.
   assert.equal((await page.goto(records.replace(brokerHost, "rebound.test"))).status(), 421);
   assert.equal((await get("/v1/topics/orders")).partitions[0].end, 1);
   assert.deepEqual(await get("/registry/subjects"), []);

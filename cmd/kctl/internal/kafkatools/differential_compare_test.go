@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// A rule of testdata/referee/differences.txt, which explains the fields.
+// A rule of testdata/differential/differences.txt, which explains the fields.
 type rule struct {
 	verb, reason string
 	lines, text  *regexp.Regexp

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// A toolSpec is one tool of testdata/referee/lines.txt, which explains the fields.
+// A toolSpec is one tool of testdata/differential/lines.txt, which explains the fields.
 type toolSpec struct {
 	name, class, prefix string
 	values              map[string][]string

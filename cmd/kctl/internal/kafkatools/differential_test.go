@@ -27,7 +27,7 @@ var (
 )
 
 const (
-	recordingsDir   = "testdata/referee/"
+	recordingsDir   = "testdata/differential/"
 	consumerTimeout = 5 * time.Second // for a consumer that may receive no record
 )
 

@@ -34,7 +34,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is recovering or cannot serve clients; see /readyz for the reason"}
-      # The controller reports both. Disks that refuse writes have alerts of their own.
+      # The controller reports both. Disks that reject writes have alerts of their own.
       - alert: KarstBrokerImpaired
         expr: max by (job, broker, cause) (karst_cluster_broker_impaired{cause!~"unwritable|metadata-log"}) > 0
         for: 30s

@@ -6,7 +6,7 @@ const tip = Object.assign(document.createElement("div"), { className: "tip", rol
 const cursor = document.createElementNS("http://www.w3.org/2000/svg", "path");
 cursor.classList.add("cursor");
 tip.dataset.keep = cursor.dataset.keep = "";
-let share = 1; // of the chart's width
+let share = 1; // the cursor's position, as a fraction of the chart's width
 
 function point(plot, at) {
   const values = plot.dataset.values.split("|");

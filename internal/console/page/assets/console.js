@@ -1,4 +1,4 @@
-// What the pages gain from JavaScript. Each of them can be read and used without it.
+// Progressive enhancement: every page can be read and used without JavaScript.
 import "./charts.js";
 import "./forms.js";
 import "./jump.js";
@@ -6,7 +6,7 @@ import "./live.js";
 import { $, on, remember } from "./dom.js";
 import "./times.js";
 
-// copy puts text on the clipboard, and says so on the button. navigator.clipboard needs HTTPS.
+// copy puts text on the clipboard, and confirms that on the button. navigator.clipboard needs HTTPS.
 export function copy(text, button) {
   const put = (event) => {
     event.clipboardData.setData("text/plain", text);

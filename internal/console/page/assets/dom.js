@@ -8,7 +8,7 @@ export function on(type, selector, handle) {
   });
 }
 
-// remember keeps a choice for later pages, and returns it. Without a value it only returns it.
+// remember stores a preference for later pages, and returns it. Without a value it only returns it.
 export function remember(name, value) {
   try {
     if (value) localStorage.setItem(name, value);

@@ -1,4 +1,4 @@
-// Keeps a form from being sent twice, and keeps its input while its user logs in again.
+// Prevents a form from being submitted twice, and preserves its input while its user logs in again.
 import { $, on } from "./dom.js";
 
 // The server applies a form once in any case. But the browser would drop the first response, which
@@ -42,7 +42,7 @@ function restore({ action, values }) {
   form.closest("dialog")?.showModal();
 }
 
-// A stored form lasts only until the next page, unless that page has rejected it for want of a login.
+// A stored form lasts only until the next page, unless that page has rejected it as unauthenticated.
 // A login page without an error follows a form that was applied, and has ended its own session.
 const atLogin = !!$(".bare form, #sign-on");
 const last = keep();

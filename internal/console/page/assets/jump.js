@@ -1,4 +1,4 @@
-// Ctrl-K: the matches of /jump while one types.
+// Ctrl-K: shows the matches from /jump as the user types.
 import { $, on } from "./dom.js";
 
 const palette = $("#palette");
@@ -49,7 +49,7 @@ on("input", "#palette input", () => (answered = search()));
 on("keydown", "#palette input", async (_, event) => {
   const chosen = () => $("[aria-selected=true]", found);
   if (event.key === "Enter") {
-    await answered; // so that quick typists get what they typed
+    await answered; // so that the matches are those of the complete input
     chosen()?.click();
   } else if (event.key === "ArrowDown" || event.key === "ArrowUp") {
     event.preventDefault();

@@ -8,8 +8,8 @@ const selected = (node) => !getSelection().isCollapsed && getSelection().contain
 const opened = "dialog[open], details[open]";
 const inUse = (node) => node.contains(document.activeElement) || selected(node) || !!node.querySelector?.(opened);
 
-// key tells which old node a new one continues. Nodes of one key pair up in their order. A row's
-// form belongs to its key, or an open one would end up beside the values of another row.
+// key matches a new node with an old one. Nodes with the same key are paired in order. A row's
+// form is part of its key, or an open form could end up beside the values of another row.
 function key(node) {
   if (node.localName === "tr") {
     const values = [...node.querySelectorAll("[type=hidden]:not([data-keep])")].map((input) => input.value);
@@ -74,13 +74,13 @@ async function refresh() {
     $("#stale").hidden = false;
   }
   busy = false;
-  timer = setTimeout(refresh, Math.max(main.dataset.live, 2 * (Date.now() - began))); // spares a busy broker
+  timer = setTimeout(refresh, Math.max(main.dataset.live, 2 * (Date.now() - began))); // backs off if the broker is busy
 }
 
 function setLive(live) {
   $("#live").ariaPressed = live;
   remember("live", live ? "Live" : "Paused");
-  $("#live").textContent = live ? "Live" : "Refresh off"; // "Paused" would seem to be said of a mirror
+  $("#live").textContent = live ? "Live" : "Refresh off"; // "Paused" could be mistaken for a mirror's state
 }
 
 if (main.dataset.live) {

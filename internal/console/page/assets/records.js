@@ -1,4 +1,4 @@
-// Copy, "Open all", the fixed address and the live tail of the records' pages. They can be read without this file.
+// Copy, "Open all", the permalink and the live tail of the record pages. The pages also work without this file.
 import { copy } from "./console.js";
 import { $, on } from "./dom.js";
 

@@ -7,7 +7,7 @@ const offset = (date) => (utc ? 0 : -date.getTimezoneOffset());
 const written = (date) => new Date(+date + offset(date) * 60000).toISOString().replace("T", " ");
 export const clock = (date) => written(date).slice(11, 16);
 
-// lastAt is the time of day in UTC that is at most an hour ahead.
+// lastAt returns the latest occurrence of a UTC time of day that is at most an hour ahead.
 function lastAt(hours, minutes) {
   const date = new Date();
   date.setUTCHours(hours, minutes, 0, 0);

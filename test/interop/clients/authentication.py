@@ -1,4 +1,4 @@
-"""Reads the attempts of TestEveryClientAuthenticatesWithEveryMechanism from standard input and prints the outcome of each: logins.py confluent|kafka-python"""
+"""Reads the attempts of TestEveryClientAuthenticatesWithEveryMechanism from standard input and prints the outcome of each: authentication.py confluent|kafka-python"""
 import logging
 import queue
 import sys
@@ -56,7 +56,7 @@ def kafka_python(addr, ca, method, user, secret, topic):
     def refused(err):
         return isinstance(err, errors.SaslAuthenticationFailedError) or "ALERT_CERTIFICATE_EXPIRED" in str(err)
 
-    # The library retries a refused login until it times out, and only logs the error.
+    # The library retries a failed authentication until it times out, and only logs the error.
     def watch(record):
         if client_id in record.threadName and record.msg.startswith("Bootstrap connection to") and refused(record.args[1]):
             results.put(record.args[1])

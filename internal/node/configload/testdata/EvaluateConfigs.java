@@ -12,8 +12,8 @@ import org.apache.kafka.common.config.types.Password;
 import org.apache.kafka.common.utils.Utils;
 import scala.jdk.javaapi.CollectionConverters;
 
-/** Fills in what Kafka's image makes of each configuration in DIRECTORY/cases.json. */
-public class Referee {
+/** Fills in the values that Kafka's image derives from each configuration in DIRECTORY/cases.json. */
+public class EvaluateConfigs {
     public static void main(String[] args) throws Exception {
         Path home = Path.of(args[0]), cases = home.resolve("cases.json");
         Path mounted = Files.createDirectory(home.resolve("mounted"));

@@ -1,5 +1,5 @@
 // Logs in to the web console in Chromium, through an OpenID provider on another site.
-//   node console_signon.js CHROMIUM URL PROVIDER
+//   node console_sso.js CHROMIUM URL PROVIDER
 const assert = require("node:assert/strict");
 const axe = require("axe-core");
 const { chromium } = require("playwright-core");

@@ -9,7 +9,7 @@ import org.apache.kafka.common.errors.AuthenticationException;
 import org.apache.kafka.common.errors.TopicAuthorizationException;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-public class Logins {
+public class Authentication {
     static final String SECURITY = "org.apache.kafka.common.security.";
 
     public static void main(String[] args) throws Exception {
