@@ -27,7 +27,7 @@ type Store struct {
 // Archive holds a broker's settings for tiering and backup.
 type Archive struct {
 	CacheBytes      int64         // karst.store.cache.bytes
-	DataObjectBytes int64         // karst.store.readDataObject.bytes
+	DataObjectBytes int64         // karst.store.piece.bytes
 	BlockBytes      int64         // karst.store.block.bytes
 	UploadInterval  time.Duration // karst.store.upload.interval.ms: the longest that a record waits
 	TaskInterval    time.Duration // remote.log.manager.task.interval.ms

@@ -100,7 +100,7 @@ type Options struct {
 	// controller calls it at the end of a takeover.
 	WriteBackup func(context.Context) error
 	// Halted returns why this broker does not upload, and WakeUploader makes it upload what is due.
-	// DataObjectBytes is karst.store.readDataObject.bytes. All three are needed only with a Store.
+	// DataObjectBytes is karst.store.piece.bytes. All three are needed only with a Store.
 	Halted          func() error
 	WakeUploader    func()
 	DataObjectBytes int64

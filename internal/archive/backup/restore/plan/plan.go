@@ -45,7 +45,7 @@ type Input struct {
 	// Skipped is the error of a newer backup that matched the request, but cannot be read.
 	Skipped  error
 	Warnings []metadata.RestoreNote // from the reading of the store
-	// DataObjectBytes is karst.store.readDataObject.bytes, or 0 if this cluster will not upload during the restore.
+	// DataObjectBytes is karst.store.piece.bytes, or 0 if this cluster will not upload during the restore.
 	DataObjectBytes int64
 	HasStore        bool // this cluster has a store of its own
 	NowMillis       int64
