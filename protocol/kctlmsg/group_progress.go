@@ -118,7 +118,7 @@ type TopicProgress struct {
 	Lag        int64 `json:"lag,omitempty"`
 	Unmeasured int   `json:"unmeasured,omitempty"` // partitions
 	// Uncommitted is the part of Lag in partitions without a committed offset. The group may have
-	// begun reading at their end, so TimeLagMs, RetentionUsage and Stuck ignore those partitions.
+	// begun reading at their end, so TimeLagMs, ByAge, BySize and Stuck ignore those partitions.
 	Uncommitted int64 `json:"uncommitted,omitempty"`
 	TimeLagMs   int64 `json:"time_lag_ms,omitempty"`
 	Lost        int64 `json:"lost,omitempty"` // records between the offsets and the log starts
