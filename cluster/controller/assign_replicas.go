@@ -12,6 +12,10 @@ import (
 // replica goes to a rack that has the fewest replicas of its partition so far. If racks differ in
 // size, rackRotation chooses the broker within that rack.
 //
+// Each topic starts at a random broker, and the replicas that brokers already hold are ignored, so
+// the result is only approximately even. With 100 brokers and 200 topics of 20 partitions, the
+// fullest broker can exceed the average of its rack by 20% or more.
+//
 // Brokers that are fenced or draining never lead. The same holds for impaired brokers, unless all
 // are impaired. Such a broker gets a replica if there are too few other brokers. It gets one to
 // spread the partition over racks only once minISR replicas are on usable brokers, so that the
