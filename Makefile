@@ -69,7 +69,7 @@ PACKAGES = $(subst $(shell go list -m),.,$(shell go list ./...))
 with-files-that = $(sort $(patsubst %/,%,$(dir $(shell grep -lE '$(1)' $(wildcard $(PACKAGES:=/$(2)))))))
 with-tests-that = $(call with-files-that,$(1),*_test.go)
 # Some slow tests of these packages measure time, so they run one package at a time.
-BROKERS = ./test/e2e/doctorfixes ./test/e2e/taskfailures ./test/chaos ./test/chaos/crash ./test/chaos/diskrollback ./test/integration/powerloss ./test/e2e/process
+BROKERS = ./test/e2e/doctorfixes ./test/e2e/taskfailures ./test/chaos ./test/chaos/crash ./test/chaos/diskrollback ./test/integration/powerloss ./test/e2e/process ./test/e2e/upgrade ./test/e2e/manual
 SLOW = $(filter-out $(BROKERS) ./test/soak,$(call with-tests-that,testkit.Slow|testing.Short))
 
 test: build ## run the quick tests of every package; requires only Go and make
@@ -99,7 +99,7 @@ lint: ## run vet, staticcheck and errcheck, and check formatting, dead code and 
 vet:
 	go vet ./...
 vet-tagged:
-	go vet -tags ostest,consoleload,compare,zones,virtualclock ./test/e2e/process ./test/chaos ./test/bench/compare ./test/chaos/zones \
+	go vet -tags ostest,consoleload,compare,zones,virtualclock ./test/e2e/process ./test/e2e/manual ./test/chaos ./test/bench/compare ./test/chaos/zones \
 		./test/scenario ./test/bench/scale ./test/internal/testcluster
 gofumpt:
 	@out=$$($(TOOL) gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')) && test -z "$$out" || { echo "gofumpt: $$out"; exit 1; }

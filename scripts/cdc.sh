@@ -15,9 +15,9 @@ need_packages postgresql # for its programs; the test starts a server of its own
 
 need_page_jars "$BUILD" docs/cdc.md
 for program in streams flink; do
-  need_jars "$BUILD/$program" "test/e2e/process/testdata/$program/pom.xml"
-  javac -proc:none -cp "$BUILD/$program/*" -d "$BUILD/$program" "test/e2e/process/testdata/$program"/*.java
+  need_jars "$BUILD/$program" "test/e2e/manual/testdata/$program/pom.xml"
+  javac -proc:none -cp "$BUILD/$program/*" -d "$BUILD/$program" "test/e2e/manual/testdata/$program"/*.java
 done
 
 go test -count=1 -timeout 45m -v -run "${RUN:-TestCDCPage|TestACLRecipes|TestDoctorUnblocksKafkaStreams}" \
-  ./test/e2e/process -args -cdc="$BUILD"
+  ./test/e2e/manual -args -cdc="$BUILD"

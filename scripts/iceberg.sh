@@ -15,4 +15,4 @@ from_page "$BUILD/venv.sh" docs/iceberg.md '/^python3 -m venv/,/pip install/'
 [ "$BUILD/venv/.complete" -nt "$BUILD/venv.sh" ] ||
   (cd "$BUILD" && bash -e venv.sh && touch venv/.complete)
 
-go test -count=1 -timeout 30m -v -run TestIcebergPage ./test/e2e/process -args -iceberg="$BUILD"
+go test -count=1 -timeout 30m -v -run TestIcebergPage ./test/e2e/manual -args -iceberg="$BUILD"

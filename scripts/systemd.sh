@@ -25,4 +25,4 @@ trap 'rm -rf "$dist"' EXIT
 arch=$(go env GOARCH)
 make --no-print-directory dist VERSION=v0.9.0 PLATFORMS="linux/$arch" DIST="$dist"
 KCTL=$PWD/bin/kctl SYSTEMD_ROOT=$debian SYSTEMD_PACKAGE=$dist/karst_0.9.0_$arch.deb KARST_NO_SKIP=1 \
-  go test -count=1 -v -vet=off -timeout 30m -tags ostest -run "${1:-^TestClusterPage}" ./test/e2e/process
+  go test -count=1 -v -vet=off -timeout 30m -tags ostest -run "${1:-^TestClusterPage}" ./test/e2e/manual

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -105,7 +106,7 @@ func (b *build) catch(c mutantCheck, passes map[testSelector]bool) (string, erro
 
 // startsProcesses reports whether a package's tests run kctl, which then needs the mutants too.
 func startsProcesses(pkg string) bool {
-	return pkg == "./test/e2e/process" || pkg == "./test/chaos/crash"
+	return slices.Contains([]string{"./test/e2e/process", "./test/e2e/upgrade", "./test/e2e/manual", "./test/chaos/crash"}, pkg)
 }
 
 // scenarioPackage builds only with the flags of `make scenarios`.

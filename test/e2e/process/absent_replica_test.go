@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -46,7 +47,7 @@ func newAbsentReplica(t *testing.T, binary string) *absentReplica {
 	}
 	c.Start()
 	c.AwaitHealth()
-	return &absentReplica{T: t, c: c, cl: client(t, c.Broker(1).Addr)}
+	return &absentReplica{T: t, c: c, cl: e2ekit.Client(t, c.Broker(1).Addr)}
 }
 
 func (a *absentReplica) must(err error) {
@@ -78,12 +79,12 @@ func (a *absentReplica) lead(brokers ...int32) {
 		order.Assign(topic, 0, brokers)
 		partitions.Add(topic, 0)
 	}
-	_, err := admin.AlterPartitionAssignments(within(a.T), order)
+	_, err := admin.AlterPartitionAssignments(e2ekit.Within(a.T), order)
 	a.must(err)
 	for _, id := range brokers { // a former leader accepts writes until it learns of the election
 		testkit.Eventually(a, fmt.Sprint("broker ", id, " sees all in sync and the leader ", brokers[0]), func() bool {
-			_, _ = admin.ElectLeaders(within(a.T), kadm.ElectPreferredReplica, partitions) // fails while out of sync
-			all, err := (&kmsg.MetadataRequest{}).RequestWith(within(a.T), a.cl.Broker(int(id)))
+			_, _ = admin.ElectLeaders(e2ekit.Within(a.T), kadm.ElectPreferredReplica, partitions) // fails while out of sync
+			all, err := (&kmsg.MetadataRequest{}).RequestWith(e2ekit.Within(a.T), a.cl.Broker(int(id)))
 			return err == nil && !slices.ContainsFunc(all.Topics, func(t kmsg.MetadataResponseTopic) bool {
 				p := t.Partitions[0]
 				return slices.Contains(a.topics, *t.Topic) && (p.Leader != brokers[0] || len(p.ISR) < len(brokers))
@@ -95,12 +96,12 @@ func (a *absentReplica) lead(brokers ...int32) {
 // put writes a record; nil is a tombstone.
 func (a *absentReplica) put(cl *kgo.Client, topic, key string, value []byte) {
 	a.Helper()
-	a.must(cl.ProduceSync(within(a.T), &kgo.Record{Topic: topic, Key: []byte(key), Value: value}).FirstErr())
+	a.must(cl.ProduceSync(e2ekit.Within(a.T), &kgo.Record{Topic: topic, Key: []byte(key), Value: value}).FirstErr())
 }
 
 // begin leaves k=v in an open transaction.
 func (a *absentReplica) begin(topic string) *kgo.Client {
-	cl := client(a.T, a.c.Broker(1).Addr, kgo.TransactionalID(topic), kgo.TransactionTimeout(10*time.Minute))
+	cl := e2ekit.Client(a.T, a.c.Broker(1).Addr, kgo.TransactionalID(topic), kgo.TransactionTimeout(10*time.Minute))
 	a.must(cl.BeginTransaction())
 	a.put(cl, topic, "k", []byte("v"))
 	return cl
@@ -112,14 +113,14 @@ func (a *absentReplica) store(internal, group string) {
 	if internal == offsetsTopic {
 		var at kadm.Offsets
 		at.AddOffset(a.topics[0], 0, 0, -1)
-		a.must(kadm.NewClient(a.cl).CommitAllOffsets(within(a.T), group, at))
+		a.must(kadm.NewClient(a.cl).CommitAllOffsets(e2ekit.Within(a.T), group, at))
 		return
 	}
 	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: "share-" + group, Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{
 		{Topic: a.topics[0], Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: a.filled % 2}}},
 	}}
 	testkit.Eventually(a, "the share group's offset is stored", func() bool {
-		resp, err := req.RequestWith(within(a.T), a.cl)
+		resp, err := req.RequestWith(e2ekit.Within(a.T), a.cl)
 		return err == nil && resp.ErrorCode == 0 && resp.Topics[0].Partitions[0].ErrorCode == 0
 	})
 }
@@ -141,12 +142,12 @@ func (a *absentReplica) awaitRemovals() {
 	a.Helper()
 	ends := map[string]int64{}
 	for _, topic := range a.topics {
-		_, ends[topic] = offsets(a.T, a.cl, topic)
+		_, ends[topic] = e2ekit.Offsets(a.T, a.cl, topic)
 	}
 	for topic, end := range ends {
 		testkit.Eventually(a, "the tombstones and markers of "+topic+" are removed", func() bool {
 			a.fill()
-			return !slices.ContainsFunc(read(a.T, a.c.Broker(1).Addr, topic, kgo.KeepControlRecords()), func(r *kgo.Record) bool {
+			return !slices.ContainsFunc(e2ekit.Read(a.T, a.c.Broker(1).Addr, topic, kgo.KeepControlRecords()), func(r *kgo.Record) bool {
 				return r.Offset < end && (r.Value == nil || r.Attrs.IsControl())
 			})
 		})
@@ -159,11 +160,11 @@ func (a *absentReplica) tables() map[string]string {
 	all := map[string]string{}
 	for _, topic := range a.topics {
 		testkit.Eventually(a, topic+" is stable up to its end", func() bool {
-			stable, err := kadm.NewClient(a.cl).ListCommittedOffsets(within(a.T), topic)
-			_, end := offsets(a.T, a.cl, topic)
+			stable, err := kadm.NewClient(a.cl).ListCommittedOffsets(e2ekit.Within(a.T), topic)
+			_, end := e2ekit.Offsets(a.T, a.cl, topic)
 			return err == nil && stable[topic][0].Offset == end
 		})
-		for _, r := range read(a.T, a.c.Broker(1).Addr, topic, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()) {
+		for _, r := range e2ekit.Read(a.T, a.c.Broker(1).Addr, topic, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()) {
 			key := fmt.Sprintf("%s %q", topic, r.Key)
 			if r.Value == nil {
 				delete(all, key)
@@ -186,11 +187,11 @@ func (a *absentReplica) missEverything() {
 	a.c.Broker(3).Kill()
 
 	a.put(a.cl, "deleted", "k", nil)
-	a.must(twice.EndTransaction(within(a.T), kgo.TryAbort))
-	a.must(aborted.EndTransaction(within(a.T), kgo.TryAbort))
-	a.must(overwritten.EndTransaction(within(a.T), kgo.TryCommit))
+	a.must(twice.EndTransaction(e2ekit.Within(a.T), kgo.TryAbort))
+	a.must(aborted.EndTransaction(e2ekit.Within(a.T), kgo.TryAbort))
+	a.must(overwritten.EndTransaction(e2ekit.Within(a.T), kgo.TryCommit))
 	a.put(a.cl, "overwritten", "k", []byte("later"))
-	deleted, err := (&kmsg.DeleteGroupsRequest{Groups: []string{"g", "share-g"}}).RequestWith(within(a.T), a.cl)
+	deleted, err := (&kmsg.DeleteGroupsRequest{Groups: []string{"g", "share-g"}}).RequestWith(e2ekit.Within(a.T), a.cl)
 	a.must(err)
 	for _, g := range deleted.Groups {
 		a.must(kerr.ErrorForCode(g.ErrorCode))
@@ -199,7 +200,7 @@ func (a *absentReplica) missEverything() {
 	a.awaitRemovals()
 	a.must(twice.BeginTransaction())
 	a.put(twice, "aborted-then-committed", "second", []byte("v"))
-	a.must(twice.EndTransaction(within(a.T), kgo.TryCommit))
+	a.must(twice.EndTransaction(e2ekit.Within(a.T), kgo.TryCommit))
 }
 
 // requireTables makes broker 3 the leader of the topics that missEverything wrote, and checks their
@@ -240,7 +241,7 @@ func TestReplicaThatMissedTombstonesAndMarkersIsRebuilt(t *testing.T) {
 	a.c.MustKctl("config", "set", "topic", "inherited", "cleanup.policy=delete")
 	var order kadm.AlterPartitionAssignmentsReq
 	order.Assign("inherited", 0, []int32{3, 2})
-	_, err := kadm.NewClient(a.cl).AlterPartitionAssignments(within(t), order)
+	_, err := kadm.NewClient(a.cl).AlterPartitionAssignments(e2ekit.Within(t), order)
 	a.must(err)
 	testkit.Eventually(t, "broker 3 leads", func() bool { return leaderOf(t, a.c, "inherited") == 3 })
 	a.c.Broker(2).Start()
@@ -263,7 +264,7 @@ func TestSlowRebuildOfACompactedLogFinishes(t *testing.T) {
 	a.put(a.cl, "t", "k", []byte("v"))
 	b := a.c.Broker(3)
 	b.Kill()
-	plain := client(t, a.c.Broker(1).Addr, kgo.ProducerBatchCompression(kgo.NoCompression()))
+	plain := e2ekit.Client(t, a.c.Broker(1).Addr, kgo.ProducerBatchCompression(kgo.NoCompression()))
 	want, value := map[string]string{}, make([]byte, 1000)
 	for i := range 300 {
 		a.put(plain, "t", fmt.Sprint(i), value)
@@ -281,7 +282,7 @@ func TestSlowRebuildOfACompactedLogFinishes(t *testing.T) {
 		a.put(a.cl, "t", fmt.Sprint(a.filled%250), nil)
 		delete(want, fmt.Sprintf(`t "%d"`, a.filled%250))
 		keptOldLog = keptOldLog || a.strays() == 1
-		all, err := (&kmsg.MetadataRequest{}).RequestWith(within(t), a.cl)
+		all, err := (&kmsg.MetadataRequest{}).RequestWith(e2ekit.Within(t), a.cl)
 		return err == nil && len(all.Topics[0].Partitions[0].ISR) == 3
 	})
 	// A compaction pass that began before the follower returned can restart the rebuild once more.
@@ -307,7 +308,7 @@ func TestDoctorFindsReplicasThatDivergedUnderARelease(t *testing.T) {
 	a.lead(1, 2, 3)
 	var report string
 	for _, topic := range a.topics {
-		report = awaitKctl(t, a.c, `"`+topic+`-0 on broker 3`, "doctor", "--only", "replicas-differ", "-o", "json")
+		report = proc.AwaitKctl(t, a.c, `"`+topic+`-0 on broker 3`, "doctor", "--only", "replicas-differ", "-o", "json")
 	}
 	if strings.Count(report, "`kctl partition reassign") != 2*len(a.topics) {
 		t.Fatalf("doctor must name broker 3 alone, with two commands for each topic:\n%s", report)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/util/groupoffsets"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 	"github.com/karstlog/karst/test/internal/workload"
 )
@@ -54,23 +55,23 @@ func newAgedCluster(t *testing.T, released string, settings ...string) *agedClus
 	c.MustKctl("topic", "create", agedWhole, agedTrimmed, agedTxns, "-p", "1", "-r", "3")
 	c.MustKctl("topic", "create", agedTable, "-p", "1", "-r", "3",
 		"-c", "cleanup.policy=compact", "-c", "segment.ms=100", "-c", "min.cleanable.dirty.ratio=0.001")
-	cl := client(t, c.Broker(1).Addr, kgo.ManualFlushing(), kgo.UnknownTopicRetries(-1))
+	cl := e2ekit.Client(t, c.Broker(1).Addr, kgo.ManualFlushing(), kgo.UnknownTopicRetries(-1))
 	a := &agedCluster{
 		absentReplica: &absentReplica{T: t, c: c, cl: cl, topics: []string{agedWhole, agedTrimmed, agedTable, agedTxns}},
-		admin:         kadm.NewClient(cl), load: newLoad(t, c.Bootstrap(), 0, kgo.UnknownTopicRetries(-1)),
+		admin:         kadm.NewClient(cl), load: e2ekit.NewLoad(t, c.Bootstrap(), 0, kgo.UnknownTopicRetries(-1)),
 	}
 	a.open = a.load.NewProducer(t.Context(), a.load.NewProcess(),
 		kgo.TransactionalID("aged"), kgo.TransactionTimeout(15*time.Minute))
 	for round, replicas := range eachLeads {
 		a.lead(replicas...)
 		a.writeBatches(round)
-		a.must(a.open.Write(within(t), &kgo.Record{Topic: agedTxns}))
+		a.must(a.open.Write(e2ekit.Within(t), &kgo.Record{Topic: agedTxns}))
 		if round < 2 {
-			a.must(a.open.End(within(t), round == 0))
+			a.must(a.open.End(e2ekit.Within(t), round == 0))
 		}
 	}
 	testkit.Await(t, func() error {
-		ends, err := a.admin.ListEndOffsets(within(t), a.topics...)
+		ends, err := a.admin.ListEndOffsets(e2ekit.Within(t), a.topics...)
 		a.ends = ends
 		return cmp.Or(err, ends.Error())
 	})
@@ -98,7 +99,7 @@ func (a *agedCluster) writeBatches(round int) {
 			a.cl.Produce(a.Context(), r, acks.Promise())
 		}
 	}
-	a.must(a.cl.Flush(within(a.T)))
+	a.must(a.cl.Flush(e2ekit.Within(a.T)))
 	a.must(acks.Err())
 }
 
@@ -106,19 +107,19 @@ func (a *agedCluster) writeBatches(round int) {
 func (a *agedCluster) commitOffsets() {
 	member := a.load.Client(kgo.ConsumerGroup("aged-readers"), kgo.ConsumeTopics(agedWhole), kgo.DisableAutoCommit())
 	defer member.Close()
-	fetches := member.PollRecords(within(a.T), agedBatchRecords+3)
+	fetches := member.PollRecords(e2ekit.Within(a.T), agedBatchRecords+3)
 	a.must(fetches.Err())
-	a.must(member.CommitRecords(within(a.T), fetches.Records()...))
+	a.must(member.CommitRecords(e2ekit.Within(a.T), fetches.Records()...))
 	var offsets kadm.Offsets
 	offsets.Add(kadm.Offset{Topic: agedWhole, At: 7, LeaderEpoch: -1, Metadata: "by hand"})
-	a.must(a.admin.CommitAllOffsets(within(a.T), "aged-sink", offsets))
+	a.must(a.admin.CommitAllOffsets(e2ekit.Within(a.T), "aged-sink", offsets))
 }
 
 // records reads a topic to its end, with aborted records and markers.
 func (a *agedCluster) records(topic string) (all []*kgo.Record) {
 	cl := a.load.Client(kgo.ConsumeTopics(topic), kgo.KeepControlRecords())
 	defer cl.Close()
-	for ctx, done := within(a.T), false; !done; {
+	for ctx, done := e2ekit.Within(a.T), false; !done; {
 		fetches := cl.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
 			a.Fatalf("read %s, after %d records: %v", topic, len(all), err)
@@ -144,7 +145,7 @@ func (a *agedCluster) look() map[string]string {
 			}
 		}
 	}
-	ctx := within(a.T)
+	ctx := e2ekit.Within(a.T)
 	for epoch := range epochs {
 		testkit.Await(a, func() error {
 			ends, err := a.admin.OffsetForLeaderEpoch(ctx, kadm.OffsetForLeaderEpochRequest{agedWhole: {0: epoch}})
@@ -182,7 +183,7 @@ func (a *agedCluster) check() {
 func (a *agedCluster) end() {
 	a.Helper()
 	a.check()
-	a.must(a.open.Write(within(a.T), &kgo.Record{Topic: agedTxns}))
-	a.must(a.open.End(within(a.T), true))
+	a.must(a.open.Write(e2ekit.Within(a.T), &kgo.Record{Topic: agedTxns}))
+	a.must(a.open.End(e2ekit.Within(a.T), true))
 	a.load.Verify(a.c.Bootstrap()...)
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -39,7 +40,7 @@ func continueAndRestoreStore(t *testing.T, version string) {
 	next := testCluster{t: t, Cluster: proc.NewCluster(t, 1, settings...)}
 	next.awaitAllUp()
 	if version == "0.3.0" { // the plan warns that it may still run
-		requireText(t, succeeds(next, "backup restore --take-over --dry-run"), "writes no heartbeats")
+		e2ekit.RequireText(t, succeeds(next, "backup restore --take-over --dry-run"), "writes no heartbeats")
 	}
 
 	const values = "a b"

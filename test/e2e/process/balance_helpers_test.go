@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 	"github.com/karstlog/karst/test/internal/workload"
 )
@@ -98,7 +99,7 @@ func (g *balanceCluster) fill(topic string, partitions, kib int, settings ...str
 	}
 	cl := g.client(kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(64<<10))
 	defer cl.Close()
-	if err := cl.ProduceSync(within(g.t), records...).FirstErr(); err != nil {
+	if err := cl.ProduceSync(e2ekit.Within(g.t), records...).FirstErr(); err != nil {
 		g.t.Fatal(err)
 	}
 }
@@ -175,7 +176,7 @@ func (g *balanceCluster) imbalance(n int) string {
 // sizes returns the sizes that DescribeLogDirs reports.
 func (g *balanceCluster) sizes() (replicas map[replica]int64, brokers map[int32]int64) {
 	g.t.Helper()
-	dirs, err := kadm.NewClient(g.client()).DescribeAllLogDirs(within(g.t), nil)
+	dirs, err := kadm.NewClient(g.client()).DescribeAllLogDirs(e2ekit.Within(g.t), nil)
 	if err != nil {
 		g.t.Fatal(err)
 	}

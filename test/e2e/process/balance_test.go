@@ -18,6 +18,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/kctlmsg"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -31,7 +32,7 @@ func growToFive(t *testing.T, g *balanceCluster, balance func()) {
 	g.topic("idle", 20)
 	stopLoad := g.startTxnLoad("payments", 6, true)
 	g.await("three brokers are even", func() string { return g.imbalance(3) })
-	before, stopWatching := g.placement(within(t)).replicas(), g.watch()
+	before, stopWatching := g.placement(e2ekit.Within(t)).replicas(), g.watch()
 
 	balance()
 	g.await("five brokers are even", func() string { return g.imbalance(5) })
@@ -100,7 +101,7 @@ func TestManualRebalanceFromThreeBrokersToFive(t *testing.T) {
 			t.Errorf("the moves have ended in spite of the throttle:\n%s", printedText)
 		}
 		_, printedText, _ = g.Kctl("partition", "rebalance")
-		requireText(t, printedText, "already being reassigned")
+		e2ekit.RequireText(t, printedText, "already being reassigned")
 		g.MustKctl("partition", "rebalance", "--yes", "--throttle", "8MiB/s", "--wait", "--timeout", "2m")
 		if settings := g.MustKctl("config", "list"); strings.Contains(settings, "throttled") {
 			t.Errorf("throttles are left:\n%s", settings)
@@ -134,11 +135,11 @@ func shrinkToThree(t *testing.T, g *balanceCluster) {
 		_, _, _ = g.Kctl("partition", "rebalance", "--yes") // only leaders are left to spread
 		return g.imbalance(3)
 	})
-	requireText(t, dead.ExpectStartFailure(), "this broker was removed")
+	e2ekit.RequireText(t, dead.ExpectStartFailure(), "this broker was removed")
 	for id := range 3 {
 		g.Broker(id + 1).Kill()
 	}
-	requireText(t, live.ExpectStartFailure(), "this broker was removed") // it knows without contacting another broker
+	e2ekit.RequireText(t, live.ExpectStartFailure(), "this broker was removed") // it knows without contacting another broker
 }
 
 func TestAutomaticRebalanceFromThreeBrokersToFive(t *testing.T) {
@@ -274,33 +275,33 @@ func TestThrottledReassignmentsNeedAlterAndAreAudited(t *testing.T) {
 	addFirstUser(t, b.Data, "ann", "ann-secret")
 	b.Start()
 	as := func(user string) *kgo.Client {
-		cl := client(t, b.Addr, account(user), kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"))
-		testkit.Eventually(t, user+" logs in", func() bool { return cl.Ping(within(t)) == nil })
+		cl := e2ekit.Client(t, b.Addr, account(user), kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"))
+		testkit.Eventually(t, user+" logs in", func() bool { return cl.Ping(e2ekit.Within(t)) == nil })
 		return cl
 	}
 	root, ann := as("root"), as("ann")
-	create(t, root, "salaries", 1)
+	e2ekit.Create(t, root, "salaries", 1)
 	q := kctlmsg.ReassignRequest{Throttle: 4096, Reassignments: []kctlmsg.Reassignment{{Topic: "salaries", To: []int32{1}}, {Topic: "none"}}}
-	_, err := kctlmsg.StartReassignments.Call(within(t), ann.SeedBrokers()[0], q)
+	_, err := kctlmsg.StartReassignments.Call(e2ekit.Within(t), ann.SeedBrokers()[0], q)
 	if !errors.Is(err, kerr.ClusterAuthorizationFailed) {
 		t.Errorf("without Alter: %v", err)
 	}
 	testkit.Eventually(t, "root's move is accepted, and the other refused", func() bool {
-		a, err := kctlmsg.StartReassignments.Call(within(t), root.SeedBrokers()[0], q)
+		a, err := kctlmsg.StartReassignments.Call(e2ekit.Within(t), root.SeedBrokers()[0], q)
 		return err == nil && len(a.Reassignments) == 2 && a.Reassignments[0].Code == 0 && a.Reassignments[1].Code == kerr.UnknownTopicOrPartition.Code
 	})
 
 	rule := kadm.NewACLs().Allow("User:ann").Clusters().Operations(kadm.OpDescribe).
 		ResourcePatternType(kadm.ACLPatternLiteral)
-	if _, err := kadm.NewClient(root).CreateACLs(within(t), rule); err != nil {
+	if _, err := kadm.NewClient(root).CreateACLs(e2ekit.Within(t), rule); err != nil {
 		t.Fatal(err)
 	}
 	traffic := func(cl *kgo.Client) (map[string]int64, error) {
-		a, err := kctlmsg.DescribeBalance.Call(within(t), cl.SeedBrokers()[0], kctlmsg.BalanceRequest{Inputs: true})
+		a, err := kctlmsg.DescribeBalance.Call(e2ekit.Within(t), cl.SeedBrokers()[0], kctlmsg.BalanceRequest{Inputs: true})
 		return a.Traffic, err
 	}
 	testkit.Eventually(t, "root sees traffic", func() bool {
-		produce(t, root, "salaries", 0, 10, 100)
+		e2ekit.Produce(t, root, "salaries", 0, 10, 100)
 		seen, _ := traffic(root)
 		return seen["salaries"] > 0
 	})

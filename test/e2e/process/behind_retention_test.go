@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -29,10 +30,10 @@ func TestFollowerBehindRetentionReportsNoLoss(t *testing.T) {
 		"deleted": slices.Concat(deleted, followed), "deleted-led": slices.Concat(deleted, led),
 		"tiered": slices.Concat(tiered, followed), "tiered-led": slices.Concat(tiered, led),
 	}
-	cl := client(t, "", kgo.SeedBrokers(c.Bootstrap()[:2]...), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	cl := e2ekit.Client(t, "", kgo.SeedBrokers(c.Bootstrap()[:2]...), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	for name, settings := range topics {
-		awaitKctl(t, c, "done", append([]string{"topic", "create", name}, settings...)...)
-		produce(t, cl, name, 0, 1, 100)
+		proc.AwaitKctl(t, c, "done", append([]string{"topic", "create", name}, settings...)...)
+		e2ekit.Produce(t, cl, name, 0, 1, 100)
 	}
 	away := c.Broker(3)
 	away.Signal(syscall.SIGSTOP)
@@ -40,7 +41,7 @@ func TestFollowerBehindRetentionReportsNoLoss(t *testing.T) {
 		return c.Broker(1).Metric("karst_partitions_under_replicated") >= float64(len(topics))
 	})
 	for name := range topics {
-		produce(t, cl, name, 1, 40, 100_000)
+		e2ekit.Produce(t, cl, name, 1, 40, 100_000)
 	}
 	for name := range topics {
 		for _, b := range c.Brokers[:2] {

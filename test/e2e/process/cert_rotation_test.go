@@ -16,6 +16,7 @@ import (
 
 	"github.com/karstlog/karst/internal/security/certs/certstest"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -146,7 +147,7 @@ func TestCertificateRotationMistakes(t *testing.T) {
 	r := startRotationCluster(t)
 	r.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
 	secure := []kgo.Opt{kgo.SeedBrokers(r.seeds...), kgo.DialTLSConfig(&tls.Config{RootCAs: r.root.Pool()})}
-	d, read := drive(t, r.Cluster, "t", 3, 100, secure...), followInGroup(t, "t", secure...)
+	d, read := e2ekit.Drive(t, r.Cluster, "t", 3, 100, secure...), e2ekit.FollowInGroup(t, "t", secure...)
 	slips := r.mistakes()
 	if !*allMistakes {
 		slips = slips[:1]

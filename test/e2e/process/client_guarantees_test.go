@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/config"
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -42,7 +43,7 @@ func TestResponsesThatKafkaClientsRelyOn(t *testing.T) {
 	c.MustKctl("topic", "create", "t", "-p", "1", "-r", "3")
 
 	t.Run("every replica describes its producers", func(t *testing.T) {
-		produce(t, client(t, c.Broker(1).Addr), "t", 0, 1, 100)
+		e2ekit.Produce(t, e2ekit.Client(t, c.Broker(1).Addr), "t", 0, 1, 100)
 		req := &kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "t", Partitions: []int32{0}}}}
 		for i, b := range c.Brokers {
 			p := dial(t, b.Addr).roundTrip(req).(*kmsg.DescribeProducersResponse).Topics[0].Partitions[0]
@@ -54,12 +55,12 @@ func TestResponsesThatKafkaClientsRelyOn(t *testing.T) {
 
 	// Kafka Streams computes a negative lag from an older end, and stops processing.
 	t.Run("the end offset is no older than the fetch before it", func(t *testing.T) {
-		w, cl := dial(t, c.Broker(leaderOf(t, c, "t")).Addr), client(t, c.Broker(1).Addr)
-		_, end := offsets(t, cl, "t")
+		w, cl := dial(t, c.Broker(leaderOf(t, c, "t")).Addr), e2ekit.Client(t, c.Broker(1).Addr)
+		_, end := e2ekit.Offsets(t, cl, "t")
 		list := &kmsg.ListOffsetsRequest{Version: 1, ReplicaID: -1, Topics: []kmsg.ListOffsetsRequestTopic{
 			{Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: -1}}},
 		}}
-		reply := w.sendPipelined(fetchRequest("t", end, time.Minute, 1<<20), list, func() { produce(t, cl, "t", 1, 2, 100) })
+		reply := w.sendPipelined(fetchRequest("t", end, time.Minute, 1<<20), list, func() { e2ekit.Produce(t, cl, "t", 1, 2, 100) })
 		if got := reply.(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0]; got.Offset != end+1 {
 			t.Errorf("%+v, want the offset %d", got, end+1)
 		}
@@ -69,7 +70,7 @@ func TestResponsesThatKafkaClientsRelyOn(t *testing.T) {
 		commit := &kmsg.OffsetCommitRequest{Group: "g", Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
 			{Topic: "t", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{}}},
 		}}
-		first := client(t, c.Broker(1).Addr, kgo.MaxVersions(kversion.V2_8_0())).RequestSharded(within(t), commit)[0]
+		first := e2ekit.Client(t, c.Broker(1).Addr, kgo.MaxVersions(kversion.V2_8_0())).RequestSharded(e2ekit.Within(t), commit)[0]
 		if first.Err != nil {
 			t.Fatal(first.Err)
 		}
@@ -100,7 +101,7 @@ func TestResponsesThatKafkaClientsRelyOn(t *testing.T) {
 			if after := listed(); !whileSet || after {
 				t.Errorf("%s is listed while it is set: %v, and afterwards: %v", rate, whileSet, after)
 			}
-			requireText(t, c.MustKctl("config", "get", "broker", "1", rate, "-o", "json"), "9223372036854775807", "default")
+			e2ekit.RequireText(t, c.MustKctl("config", "get", "broker", "1", rate, "-o", "json"), "9223372036854775807", "default")
 		}
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 )
 
 // steppedClock is a wall clock that a test sets.
@@ -76,7 +77,7 @@ func TestWallClockStepAffectsTimestampsButNotDurations(t *testing.T) {
 			t.Fatalf("step %s: %v", step, err)
 		}
 	}
-	records := read(t, addr, "stamped")
+	records := e2ekit.Read(t, addr, "stamped")
 	for i, step := range []time.Duration{time.Hour, -time.Hour} {
 		if off := records[i].Timestamp.Sub(time.Now().Add(step)).Abs(); off > 5*time.Minute {
 			t.Errorf("after a step of %s a record is stamped %s, %s off", step, records[i].Timestamp, off)
@@ -97,38 +98,38 @@ func TestRetentionPausesWhenTheClockJumpsForward(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := b.Start(within(t)); err != nil {
+	if err := b.Start(e2ekit.Within(t)); err != nil {
 		t.Fatal(err)
 	}
 	defer func() {
-		if err := b.Shutdown(within(t)); err != nil {
+		if err := b.Shutdown(e2ekit.Within(t)); err != nil {
 			t.Error(err)
 		}
 	}()
-	cl := client(t, b.Addr())
-	create(t, cl, "aged", 1, "retention.ms", "1800000")
-	produce(t, cl, "aged", 0, 20, 100)
+	cl := e2ekit.Client(t, b.Addr())
+	e2ekit.Create(t, cl, "aged", 1, "retention.ms", "1800000")
+	e2ekit.Produce(t, cl, "aged", 0, 20, 100)
 
 	clock.set(48 * time.Hour)
 	testkit.Eventually(t, "the alarm about the clock", func() bool { return log.has("system clock jumped") })
-	produce(t, cl, "aged", 20, 25, 100)
-	create(t, cl, "short", 1, "retention.ms", "200")
-	produce(t, cl, "short", 0, 5, 100)
+	e2ekit.Produce(t, cl, "aged", 20, 25, 100)
+	e2ekit.Create(t, cl, "short", 1, "retention.ms", "200")
+	e2ekit.Produce(t, cl, "short", 0, 5, 100)
 	testkit.Eventually(t, "retention by the monotonic clock", func() bool {
-		start, end := offsets(t, cl, "short")
+		start, end := e2ekit.Offsets(t, cl, "short")
 		return start == 5 && end == 5
 	})
-	if start, end := offsets(t, cl, "aged"); start != 0 || end != 25 {
+	if start, end := e2ekit.Offsets(t, cl, "aged"); start != 0 || end != 25 {
 		t.Fatalf("after a jump of two days the log is [%d, %d), want [0, 25)", start, end)
 	}
-	requireNumbers(t, read(t, b.Addr(), "aged"), 25)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr(), "aged"), 25)
 
 	// The clock is corrected, and then advances by less than an hour, which the broker trusts.
 	clock.set(0)
-	produce(t, cl, "aged", 25, 26, 100)
+	e2ekit.Produce(t, cl, "aged", 25, 26, 100)
 	clock.set(50 * time.Minute)
 	testkit.Eventually(t, "retention of what is older than half an hour", func() bool {
-		start, end := offsets(t, cl, "aged")
+		start, end := e2ekit.Offsets(t, cl, "aged")
 		return start == 26 && end == 26
 	})
 }
@@ -140,15 +141,15 @@ func TestWallClockStepEndsNoSession(t *testing.T) {
 	var clock steppedClock
 	b := karsttest.Start(t, karsttest.Clock(clock.now), karsttest.Topic("shared", 1), karsttest.Setting("group.initial.rebalance.delay.ms", "0"))
 	addr := b.Bootstrap()[0]
-	producer := client(t, addr)
-	member := client(t, addr, kgo.ConsumerGroup("steps"), kgo.ConsumeTopics("shared"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+	producer := e2ekit.Client(t, addr)
+	member := e2ekit.Client(t, addr, kgo.ConsumerGroup("steps"), kgo.ConsumeTopics("shared"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.SessionTimeout(30*time.Second), kgo.HeartbeatInterval(20*time.Millisecond), kgo.DisableAutoCommit())
 	use := func(n uint64) (string, int32) {
-		produce(t, producer, "shared", n, n+1, 10)
-		if err := member.PollFetches(within(t)).Err(); err != nil {
+		e2ekit.Produce(t, producer, "shared", n, n+1, 10)
+		if err := member.PollFetches(e2ekit.Within(t)).Err(); err != nil {
 			t.Fatal(err)
 		}
-		if err := member.CommitUncommittedOffsets(within(t)); err != nil {
+		if err := member.CommitUncommittedOffsets(e2ekit.Within(t)); err != nil {
 			t.Fatalf("commit %d: %v", n, err)
 		}
 		return member.GroupMetadata()
@@ -158,8 +159,8 @@ func TestWallClockStepEndsNoSession(t *testing.T) {
 		clock.set(step)
 		// Another group goes through its whole lifecycle on the same coordinator, which exercises
 		// the coordinator's timers.
-		other := client(t, addr, kgo.ConsumerGroup("steps-other"), kgo.ConsumeTopics("shared"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
-		if err := other.PollFetches(within(t)).Err(); err != nil {
+		other := e2ekit.Client(t, addr, kgo.ConsumerGroup("steps-other"), kgo.ConsumeTopics("shared"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+		if err := other.PollFetches(e2ekit.Within(t)).Err(); err != nil {
 			t.Fatal(err)
 		}
 		other.Close()
@@ -167,7 +168,7 @@ func TestWallClockStepEndsNoSession(t *testing.T) {
 			t.Errorf("step %s: member %s of generation %d is now %s of %d", step, id, generation, i, g)
 		}
 	}
-	groups, err := kadm.NewClient(producer).DescribeGroups(within(t), "steps")
+	groups, err := kadm.NewClient(producer).DescribeGroups(e2ekit.Within(t), "steps")
 	if err != nil {
 		t.Fatal(err)
 	}

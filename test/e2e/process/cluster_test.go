@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 	"github.com/karstlog/karst/test/internal/workload"
 )
@@ -113,7 +114,7 @@ func TestBootstrapAndJoin(t *testing.T) {
 	c.Add(0)
 	c.Start()
 	c.AwaitHealth()
-	requireText(t, c.MustKctl("cluster", "status"), "brokers 2/2 alive", "a two-broker cluster has only one voter")
+	e2ekit.RequireText(t, c.MustKctl("cluster", "status"), "brokers 2/2 alive", "a two-broker cluster has only one voter")
 	c.Add(0)
 	c.Start()
 	testkit.Eventually(t, "there are three voters", func() bool { return voters(t, c) == 3 })
@@ -122,7 +123,7 @@ func TestBootstrapAndJoin(t *testing.T) {
 	}
 	// A topic now gets three replicas by default, and any broker accepts a change.
 	c.MustKctl("topic", "create", "t")
-	requireText(t, c.MustKctl("topic", "describe", "t"), "rf 3")
+	e2ekit.RequireText(t, c.MustKctl("topic", "describe", "t"), "rf 3")
 	c.MustKctl("config", "set", "topic", "t", "retention.ms=1d")
 	// The brokers find each other again, whichever starts first and whatever their flags are.
 	for _, b := range c.Brokers {
@@ -131,7 +132,7 @@ func TestBootstrapAndJoin(t *testing.T) {
 	first.SetFlags()
 	c.Start()
 	c.AwaitHealth()
-	requireText(t, c.MustKctl("cluster", "status"), "brokers 3/3 alive")
+	e2ekit.RequireText(t, c.MustKctl("cluster", "status"), "brokers 3/3 alive")
 }
 
 // TestOneClusterFormsDespiteKillsDuringBootstrap kills brokers while they form a cluster.
@@ -157,7 +158,7 @@ func TestOneClusterFormsDespiteKillsDuringBootstrap(t *testing.T) {
 			}
 			c.Start()
 			c.AwaitHealth()
-			requireText(t, c.MustKctl("cluster", "status"), fmt.Sprintf("brokers %d/%d alive", n, n))
+			e2ekit.RequireText(t, c.MustKctl("cluster", "status"), fmt.Sprintf("brokers %d/%d alive", n, n))
 			if ids := clusterIDs(t, c); len(ids) != 1 {
 				t.Errorf("clusters: %v", ids)
 			}
@@ -173,7 +174,7 @@ func started(t *testing.T, n int, settings ...string) (*proc.Cluster, *workload.
 	c.Start()
 	c.AwaitHealth()
 	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
-	d := drive(t, c, "t", 3, 500)
+	d := e2ekit.Drive(t, c, "t", 3, 500)
 	d.AwaitAcks(200)
 	return c, d
 }
@@ -287,7 +288,7 @@ func TestBrokerWithALostDiskRejoinsEmpty(t *testing.T) {
 	// Once the other brokers are gone, only the records that it has replicated remain.
 	testkit.Eventually(t, "it leads again or is in sync", func() bool { return !strings.Contains(c.MustKctl("topic", "describe", "t"), "under-replicated") })
 	d.Verify(b.Addr)
-	requireText(t, c.MustKctl("cluster", "raft", "list"), "voter", "leader")
+	e2ekit.RequireText(t, c.MustKctl("cluster", "raft", "list"), "voter", "leader")
 }
 
 // A copy of a broker's data cannot join while the original runs.
@@ -301,10 +302,10 @@ func TestStartupErrorsExplainWhatToDo(t *testing.T) {
 	other.Broker(1).Start()
 
 	twin := proc.New(t, proc.Options{Clustered: true, Flags: []string{"--id", "1", "--join", c.GossipSeeds()}})
-	requireText(t, twin.ExpectStartFailure(), "broker 1 at "+c.Broker(1).Cluster+" is alive", "a different --id")
+	e2ekit.RequireText(t, twin.ExpectStartFailure(), "broker 1 at "+c.Broker(1).Cluster+" is alive", "a different --id")
 
 	another := proc.New(t, proc.Options{Clustered: true, Flags: []string{"--bootstrap", "--join", c.GossipSeeds()}})
-	requireText(t, another.ExpectStartFailure(), "already exists", "omit --bootstrap")
+	e2ekit.RequireText(t, another.ExpectStartFailure(), "already exists", "omit --bootstrap")
 
 	second := c.Add(0)
 	second.Start()
@@ -314,7 +315,7 @@ func TestStartupErrorsExplainWhatToDo(t *testing.T) {
 	second.Await("warn of the stranger", func() bool { return strings.Contains(second.Log(), "--cluster-name") })
 	second.Stop()
 	second.SetFlags("--id", "7", "--join", c.GossipSeeds())
-	requireText(t, second.ExpectStartFailure(), "belongs to broker 2, but this broker was started with --id 7")
+	e2ekit.RequireText(t, second.ExpectStartFailure(), "belongs to broker 2, but this broker was started with --id 7")
 
 	data := filepath.Join(t.TempDir(), "copy")
 	if err := os.CopyFS(data, os.DirFS(second.Data)); err != nil {
@@ -324,7 +325,7 @@ func TestStartupErrorsExplainWhatToDo(t *testing.T) {
 	second.Start()
 	for _, seeds := range []string{c.GossipSeeds(), second.Gossip} {
 		copied := proc.New(t, proc.Options{Clustered: true, Data: data, Flags: []string{"--join", seeds}})
-		requireText(t, copied.ExpectStartFailure(), "broker 2 at "+second.Cluster+" is alive", "copy")
+		e2ekit.RequireText(t, copied.ExpectStartFailure(), "broker 2 at "+second.Cluster+" is alive", "copy")
 	}
 	c.AwaitHealth()
 }
@@ -335,9 +336,9 @@ func TestSingleBrokerGrowsIntoACluster(t *testing.T) {
 	c := proc.NewCluster(t, 1)
 	alone := proc.New(t, proc.Options{Data: c.Broker(1).Data})
 	alone.Start()
-	cl := client(t, alone.Addr)
-	create(t, cl, "t", 1)
-	produce(t, cl, "t", 0, 100, 10)
+	cl := e2ekit.Client(t, alone.Addr)
+	e2ekit.Create(t, cl, "t", 1)
+	e2ekit.Produce(t, cl, "t", 0, 100, 10)
 	alone.Stop()
 
 	c.Broker(1).SetFlags("--bootstrap")
@@ -352,7 +353,7 @@ func TestSingleBrokerGrowsIntoACluster(t *testing.T) {
 	})
 	testkit.Eventually(t, "there are three voters", func() bool { return voters(t, c) == 3 }) // the others can do without the first one
 	c.Broker(1).Kill()
-	requireNumbers(t, readPartition(t, c.Broker(2).Addr, "t", 0), 100)
+	e2ekit.RequireNumbers(t, readPartition(t, c.Broker(2).Addr, "t", 0), 100)
 }
 
 // TestLostQuorumIsRecovered recovers the cluster from the data of one broker out of three.
@@ -373,7 +374,7 @@ func TestLostQuorumIsRecovered(t *testing.T) {
 	if code == 0 {
 		t.Errorf("recovered without a yes: %s", printedText)
 	}
-	requireText(t, c.MustKctl("cluster", "recover", "--data", survivor.Data, "--dry-run"), "discarded", "broker 1", "broker 2")
+	e2ekit.RequireText(t, c.MustKctl("cluster", "recover", "--data", survivor.Data, "--dry-run"), "discarded", "broker 1", "broker 2")
 	c.MustKctl("cluster", "recover", "--data", survivor.Data, "--yes")
 	survivor.Start()
 	for _, b := range c.Brokers[:2] {
@@ -404,7 +405,7 @@ func TestDecommissionedBrokerHasNoReplicasAndExits(t *testing.T) {
 	c.MustKctl("broker", "drain", "2")
 	c.MustKctl("cluster", "decommission", "2", "--yes")
 	d.AwaitAcks(200)
-	requireText(t, c.MustKctl("cluster", "status"), "brokers 3/3 alive")
+	e2ekit.RequireText(t, c.MustKctl("cluster", "status"), "brokers 3/3 alive")
 	select {
 	case <-c.Broker(2).Ended():
 	case <-time.After(time.Minute):

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -46,7 +47,7 @@ func TestInterBrokerTrafficIsProtected(t *testing.T) {
 	c.Start()
 	c.AwaitHealth()
 	c.MustKctl("topic", "create", "t")
-	produce(t, client(t, c.Bootstrap()[0]), "t", 0, 50, 10)
+	e2ekit.Produce(t, e2ekit.Client(t, c.Bootstrap()[0]), "t", 0, 50, 10)
 
 	// With the gossip key but no certificate, a broker discovers the cluster and gets no further.
 	outsider := proc.New(t, proc.Options{Clustered: true, Flags: []string{"--join", c.GossipSeeds(), "--gossip-key", file("gossip.key")}})
@@ -62,7 +63,7 @@ func TestInterBrokerTrafficIsProtected(t *testing.T) {
 		_, printedText := deaf.Readyz()
 		return strings.Contains(printedText, "cannot join a cluster through the --join addresses")
 	})
-	requireText(t, c.MustKctl("cluster", "status"), "brokers 3/3 alive")
+	e2ekit.RequireText(t, c.MustKctl("cluster", "status"), "brokers 3/3 alive")
 }
 
 func write(t *testing.T, dir, name string, b []byte) {

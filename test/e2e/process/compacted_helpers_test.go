@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 )
 
 // eagerCleaner shortens the time between compactions from days to milliseconds. Kafka has the same
@@ -38,9 +39,9 @@ type compactionHistory struct {
 }
 
 func newCompactionHistory(t *testing.T, addr string) *compactionHistory {
-	h := &compactionHistory{t: t, addr: addr, cl: client(t, addr, kgo.DisableIdempotentWrite())}
-	create(t, h.cl, "t", 1, "cleanup.policy", "compact")
-	create(t, h.cl, "_schemas", 1, "cleanup.policy", "compact")
+	h := &compactionHistory{t: t, addr: addr, cl: e2ekit.Client(t, addr, kgo.DisableIdempotentWrite())}
+	e2ekit.Create(t, h.cl, "t", 1, "cleanup.policy", "compact")
+	e2ekit.Create(t, h.cl, "_schemas", 1, "cleanup.policy", "compact")
 	return h
 }
 
@@ -87,13 +88,13 @@ func (h *compactionHistory) write(restart func()) {
 	h.begin(h.producer("old-aborts", 1), keyAborted, "aborted", "in-txn", 94)(kgo.TryAbort)
 
 	// A compressed batch loses its last record.
-	packed := client(h.t, h.addr, kgo.ProducerBatchCompression(kgo.GzipCompression()), kgo.ProducerLinger(time.Minute))
+	packed := e2ekit.Client(h.t, h.addr, kgo.ProducerBatchCompression(kgo.GzipCompression()), kgo.ProducerLinger(time.Minute))
 	h.produce(packed, slices.Concat(row(keyInBatch, "in-batch"), row(keyReplaced, strings.Repeat("replaced", 50)))...)
 	h.produce(h.cl, row(keyReplaced, "last")...)
 	h.commit("g", 3)
 
 	// The topic tail ends in an emptied batch, because compaction removes records without a key.
-	create(h.t, h.cl, "tail", 1, "retention.ms", "-1")
+	e2ekit.Create(h.t, h.cl, "tail", 1, "retention.ms", "-1")
 	h.produce(h.cl, &kgo.Record{Topic: "tail", Key: []byte("k"), Value: []byte("v"), Timestamp: hourAgo()})
 	h.produce(packed, &kgo.Record{Topic: "tail"}, &kgo.Record{Topic: "tail"}, &kgo.Record{Topic: "tail"})
 	h.configure("tail", "cleanup.policy", "compact")
@@ -150,16 +151,16 @@ func (h *compactionHistory) produce(cl *kgo.Client, records ...*kgo.Record) {
 	h.t.Helper()
 	all := kgo.AbortingFirstErrPromise(cl)
 	for _, r := range records {
-		cl.Produce(within(h.t), r, all.Promise())
+		cl.Produce(e2ekit.Within(h.t), r, all.Promise())
 	}
-	h.must(cl.Flush(within(h.t)))
+	h.must(cl.Flush(e2ekit.Within(h.t)))
 	h.must(all.Err())
 }
 
 func (h *compactionHistory) configure(topic, name, value string) {
 	h.t.Helper()
 	change := []kadm.AlterConfig{{Name: name, Value: &value}}
-	changed, err := kadm.NewClient(h.cl).AlterTopicConfigs(within(h.t), change, topic)
+	changed, err := kadm.NewClient(h.cl).AlterTopicConfigs(e2ekit.Within(h.t), change, topic)
 	h.must(err)
 	h.must(changed[0].Err)
 }
@@ -167,7 +168,7 @@ func (h *compactionHistory) configure(topic, name, value string) {
 func (h *compactionHistory) commit(group string, at int64) {
 	h.t.Helper()
 	testkit.Eventually(h.t, group+" commits", func() bool {
-		return commitOnce(within(h.t), kadm.NewClient(h.cl), group, at) == nil
+		return commitOnce(e2ekit.Within(h.t), kadm.NewClient(h.cl), group, at) == nil
 	})
 }
 
@@ -177,7 +178,7 @@ func (h *compactionHistory) setShareOffset(group string, at int64) {
 		{Topic: "t", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: at}}},
 	}}
 	testkit.Eventually(h.t, group+" gets an offset", func() bool {
-		resp, err := req.RequestWith(within(h.t), h.cl)
+		resp, err := req.RequestWith(e2ekit.Within(h.t), h.cl)
 		return err == nil && resp.ErrorCode == 0 && resp.Topics[0].Partitions[0].ErrorCode == 0
 	})
 }
@@ -194,7 +195,7 @@ func (h *compactionHistory) producer(id string, version int) txnProducer {
 	if version == 1 {
 		opts = append(opts, kgo.MaxVersions(kversion.V3_7_0()))
 	}
-	return txnProducer{client(h.t, h.addr, opts...), id, version}
+	return txnProducer{e2ekit.Client(h.t, h.addr, opts...), id, version}
 }
 
 // begin writes a row and a group's offset in a transaction, and returns the function that ends it.
@@ -202,17 +203,17 @@ func (h *compactionHistory) begin(p txnProducer, key int32, value, group string,
 	h.t.Helper()
 	h.must(p.BeginTransaction())
 	h.produce(p.Client, row(key, value)...)
-	id, epoch, err := p.ProducerID(within(h.t))
+	id, epoch, err := p.ProducerID(e2ekit.Within(h.t))
 	h.must(err)
 	add := &kmsg.AddOffsetsToTxnRequest{TransactionalID: p.id, ProducerID: id, ProducerEpoch: epoch, Group: group}
 	testkit.Eventually(h.t, "the group is in the transaction", func() bool {
 		if p.version == 2 { // the commit adds it
 			return true
 		}
-		resp, err := add.RequestWith(within(h.t), p)
+		resp, err := add.RequestWith(e2ekit.Within(h.t), p)
 		return err == nil && resp.ErrorCode == 0
 	})
-	topics, err := kadm.NewClient(h.cl).ListTopics(within(h.t), "t")
+	topics, err := kadm.NewClient(h.cl).ListTopics(e2ekit.Within(h.t), "t")
 	h.must(err)
 	commit := &kmsg.TxnOffsetCommitRequest{
 		TransactionalID: p.id, ProducerID: id, ProducerEpoch: epoch, Group: group, Generation: -1,
@@ -222,16 +223,16 @@ func (h *compactionHistory) begin(p txnProducer, key int32, value, group string,
 		}},
 	}
 	testkit.Eventually(h.t, "the offset is in the transaction", func() bool {
-		resp, err := commit.RequestWith(within(h.t), p)
+		resp, err := commit.RequestWith(e2ekit.Within(h.t), p)
 		return err == nil && resp.Topics[0].Partitions[0].ErrorCode == 0
 	})
 	return func(outcome kgo.TransactionEndTry) {
 		h.t.Helper()
-		h.must(p.EndTransaction(within(h.t), outcome))
+		h.must(p.EndTransaction(e2ekit.Within(h.t), outcome))
 		// The markers may be written after the response. Whatever is written next must come after
 		// them.
 		testkit.Eventually(h.t, "the markers are written", func() bool {
-			txns, err := kadm.NewClient(h.cl).DescribeTransactions(within(h.t), p.id)
+			txns, err := kadm.NewClient(h.cl).DescribeTransactions(e2ekit.Within(h.t), p.id)
 			return err == nil && strings.HasPrefix(txns[p.id].State, "Complete")
 		})
 	}

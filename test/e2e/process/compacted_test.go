@@ -25,6 +25,7 @@ import (
 	"github.com/karstlog/karst/internal/util/groupoffsets"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/protocol/kctlmsg"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -71,7 +72,7 @@ func TestEveryReaderHandlesLogsCompactedByKarst(t *testing.T) {
 
 func TestEveryReaderHandlesLogsCompactedByKafka(t *testing.T) {
 	testkit.SlowParallel(t)
-	logs := unpack(t, "testdata/kafka-4.4-compacted.tgz")
+	logs := e2ekit.Unpack(t, "testdata/kafka-4.4-compacted.tgz")
 	want, err := os.ReadFile("testdata/kafka-4.4-compacted.dump")
 	if err != nil {
 		t.Fatal(err)
@@ -97,7 +98,7 @@ func readCompacted(t *testing.T, c *proc.Cluster, logs string) {
 		"offsets.topic.replication.factor=1", "share.coordinator.state.topic.replication.factor=1",
 	}
 	kctlAt(t, "", "storage", "verify", "--deep", "--strict", logs)
-	requireText(t, kctlAt(t, "", "log", "dump", "--records", firstSegment(logs)), "count=0", "in-batch")
+	e2ekit.RequireText(t, kctlAt(t, "", "log", "dump", "--records", firstSegment(logs)), "count=0", "in-batch")
 	b := c.Broker(1)
 	b.AddSettings(settings...)
 	b.Start()
@@ -134,10 +135,10 @@ func readCompacted(t *testing.T, c *proc.Cluster, logs string) {
 	// A topic that is no longer compacted can be tiered.
 	c.MustKctl("topic", "alter", "t", "-c", "cleanup.policy=delete", "-c", "retention.ms=-1", "-c", "segment.ms=1",
 		"-c", "remote.storage.enable=true", "-c", "local.retention.ms=1")
-	cl := client(t, second.Addr, kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"))
-	_, end := offsets(t, cl, "t")
+	cl := e2ekit.Client(t, second.Addr, kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"))
+	_, end := e2ekit.Offsets(t, cl, "t")
 	testkit.Eventually(t, "the batches have left the disk", func() bool {
-		a, err := kctlmsg.DescribeArchive.Call(within(t), cl.Broker(2), kctlmsg.ArchiveRequest{Topic: "t"})
+		a, err := kctlmsg.DescribeArchive.Call(e2ekit.Within(t), cl.Broker(2), kctlmsg.ArchiveRequest{Topic: "t"})
 		return err == nil && len(a.Topics) == 1 && a.Topics[0].LedPartitions == 1 && a.Topics[0].Partitions[0].LocalStart >= end
 	})
 	readAsConsumer(t, second)
@@ -158,7 +159,7 @@ func removeMatches(t *testing.T, pattern string) {
 func kctlAt(t *testing.T, addr string, args ...string) string {
 	t.Helper()
 	var printedText strings.Builder
-	cmd := exec.CommandContext(within(t), proc.Binary(t), args...)
+	cmd := exec.CommandContext(e2ekit.Within(t), proc.Binary(t), args...)
 	cmd.Env, cmd.Stderr = append(cmd.Environ(), "KCTL_BOOTSTRAP_SERVER="+addr), &printedText
 	out, err := cmd.Output()
 	if err != nil {
@@ -178,9 +179,9 @@ func requireSurvivors(t *testing.T, reader string, values []string) {
 // requireOffsets also fails if a transaction with offsets seems to be open.
 func requireOffsets(t *testing.T, addr, topic string, want map[string]int64) {
 	t.Helper()
-	admin := kadm.NewClient(client(t, addr))
+	admin := kadm.NewClient(e2ekit.Client(t, addr))
 	for group, at := range want {
-		got, err := groupoffsets.Fetch(kadm.RequireStable(within(t)), admin, group)
+		got, err := groupoffsets.Fetch(kadm.RequireStable(e2ekit.Within(t)), admin, group)
 		if o, ok := got.Lookup(topic, 0); err != nil || !ok || o.Err != nil || o.At != at {
 			t.Errorf("the group %s has %+v in %s, want %d: %v", group, o, topic, at, err)
 		}
@@ -189,13 +190,13 @@ func requireOffsets(t *testing.T, addr, topic string, want map[string]int64) {
 
 func requireShareOffset(t *testing.T, addr, topic string) {
 	t.Helper()
-	cl := client(t, addr)
+	cl := e2ekit.Client(t, addr)
 	req := &kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{
 		GroupID: "share",
 		Topics:  []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: topic, Partitions: []int32{0}}},
 	}}}
 	testkit.Eventually(t, "the share group has its last offset", func() bool {
-		resp, err := req.RequestWith(within(t), cl)
+		resp, err := req.RequestWith(e2ekit.Within(t), cl)
 		return err == nil && len(resp.Groups[0].Topics) == 1 && resp.Groups[0].Topics[0].Partitions[0].StartOffset == 2
 	})
 }
@@ -227,7 +228,7 @@ func readAsCoordinators(t *testing.T, b *proc.Broker) {
 }
 
 func readAsRegistry(t *testing.T, b *proc.Broker) {
-	got := strings.TrimSpace(awaitRegistry(t, b, http.StatusOK, "GET", "/subjects", ""))
+	got := strings.TrimSpace(e2ekit.AwaitRegistry(t, b, http.StatusOK, "GET", "/subjects", ""))
 	if want := fmt.Sprintf(`["s%d","s%d","s%d","s%d"]`, keyReplaced, keyInTxn, keyInBatch, keyFiller); got != want {
 		t.Errorf("the subjects are %s, want %s", got, want)
 	}
@@ -248,7 +249,7 @@ func readAsGroup(t *testing.T, b *proc.Broker) {
 	if got := kctlAt(t, b.Addr, "consume", "tail", "-g", "reader", "-s", "start"); got != "v\n" {
 		t.Errorf("tail has %q", got)
 	}
-	_, end := offsets(t, client(t, b.Addr), "tail")
+	_, end := e2ekit.Offsets(t, e2ekit.Client(t, b.Addr), "tail")
 	requireOffsets(t, b.Addr, "tail", map[string]int64{"reader": end})
 }
 
@@ -327,10 +328,10 @@ func readOverHTTP(t *testing.T, b *proc.Broker) {
 }
 
 func readAsShareConsumer(t *testing.T, b *proc.Broker) {
-	(&compactionHistory{t: t, cl: client(t, b.Addr)}).setShareOffset("workers", 0)
-	cl := client(t, b.Addr, kgo.ShareGroup("workers"), kgo.ConsumeTopics("t"), kgo.FetchMaxWait(100*time.Millisecond))
+	(&compactionHistory{t: t, cl: e2ekit.Client(t, b.Addr)}).setShareOffset("workers", 0)
+	cl := e2ekit.Client(t, b.Addr, kgo.ShareGroup("workers"), kgo.ConsumeTopics("t"), kgo.FetchMaxWait(100*time.Millisecond))
 	var values []string
-	for ctx := within(t); !slices.Contains(values, "last") && ctx.Err() == nil; {
+	for ctx := e2ekit.Within(t); !slices.Contains(values, "last") && ctx.Err() == nil; {
 		cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) { values = append(values, string(r.Value)) })
 	}
 	requireSurvivors(t, "a share consumer", values)
@@ -339,15 +340,15 @@ func readAsShareConsumer(t *testing.T, b *proc.Broker) {
 // nextTimestamp returns the time of the first committed record from an offset on, or a time in the
 // future if there is none.
 func nextTimestamp(t *testing.T, addr, topic string, from int64) time.Time {
-	cl := client(t, addr)
+	cl := e2ekit.Client(t, addr)
 	defer cl.Close()
-	logs, err := logread.Leaders(within(t), ops.Client{Kafka: cl, Timeout: time.Minute}, topic)
+	logs, err := logread.Leaders(e2ekit.Within(t), ops.Client{Kafka: cl, Timeout: time.Minute}, topic)
 	if err != nil {
 		t.Fatal(err)
 	}
 	reader := logread.Reader{Send: logread.Retrying(cl), Committed: true, MaxBytes: 1 << 20}
 	for {
-		f, err := reader.Fetch(within(t), logs[0], from)
+		f, err := reader.Fetch(e2ekit.Within(t), logs[0], from)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -364,7 +365,7 @@ func nextTimestamp(t *testing.T, addr, topic string, from int64) time.Time {
 // measureTimeLags puts a group at each batch whose base timestamp is not that of its first record.
 // Its time lag is the age of the record that franz-go gets from there, or 0 if that gets none.
 func measureTimeLags(t *testing.T, b *proc.Broker) {
-	admin, written := kadm.NewClient(client(t, b.Addr)), map[string]time.Time{}
+	admin, written := kadm.NewClient(e2ekit.Client(t, b.Addr)), map[string]time.Time{}
 	for _, topic := range []string{"t", "tail"} {
 		for _, at := range batchesOf(t, b.Addr, topic) {
 			if at.RecordCount() > 0 && !hasHorizon(at) {
@@ -373,7 +374,7 @@ func measureTimeLags(t *testing.T, b *proc.Broker) {
 			group := fmt.Sprint("at-", topic, "-", at.BaseOffset())
 			var offset kadm.Offsets
 			offset.AddOffset(topic, 0, at.BaseOffset(), -1)
-			if err := admin.CommitAllOffsets(within(t), group, offset); err != nil {
+			if err := admin.CommitAllOffsets(e2ekit.Within(t), group, offset); err != nil {
 				t.Fatal(err)
 			}
 			written[group] = nextTimestamp(t, b.Addr, topic, at.BaseOffset())
@@ -399,7 +400,7 @@ func measureTimeLags(t *testing.T, b *proc.Broker) {
 
 // findLargestTimestamp looks up the largest timestamp in a log in which an emptied batch has it.
 func findLargestTimestamp(t *testing.T, b *proc.Broker) {
-	found, err := kadm.NewClient(client(t, b.Addr)).ListMaxTimestampOffsets(within(t), "tail")
+	found, err := kadm.NewClient(e2ekit.Client(t, b.Addr)).ListMaxTimestampOffsets(e2ekit.Within(t), "tail")
 	want := batchesOf(t, b.Addr, "tail")[0].MaxTimestamp()
 	if o, _ := found.Lookup("tail", 0); err != nil || o.Offset != 0 || o.Timestamp != want {
 		t.Errorf("found %+v, want offset 0 at %d: %v", o, want, err)

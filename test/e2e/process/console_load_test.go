@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -57,7 +58,7 @@ func TestConsoleOfALargeCluster(t *testing.T) {
 
 // populate gives each group an offset in every partition of its topic, and one record to read.
 func populate(t *testing.T, c *proc.Cluster) {
-	cl := client(t, c.Broker(1).Addr, kgo.UnknownTopicRetries(-1))
+	cl := e2ekit.Client(t, c.Broker(1).Addr, kgo.UnknownTopicRetries(-1))
 	admin := kadm.NewClient(cl)
 	admin.SetTimeoutMillis(120_000)
 	var topics []string

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/util/groupoffsets"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -16,10 +17,10 @@ import (
 func TestImportKeepsConsumerGroups(t *testing.T) {
 	testkit.SlowParallel(t)
 	const name = "w170524" // of the topic, and of the group of the member "probe"
-	logs := unpack(t, "testdata/kafka-4.4-consumer-groups.tgz")
+	logs := e2ekit.Unpack(t, "testdata/kafka-4.4-consumer-groups.tgz")
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}, Flags: []string{"--import"}})
 	b.Start()
-	cl := client(t, b.Addr)
+	cl := e2ekit.Client(t, b.Addr)
 	adm := kadm.NewClient(cl)
 	var groups kadm.DescribedConsumerGroups
 	testkit.Eventually(t, "the groups are loaded", func() bool {
@@ -41,5 +42,5 @@ func TestImportKeepsConsumerGroups(t *testing.T) {
 	if err != nil || resp.Assignment == nil {
 		t.Fatalf("the member cannot go on: %+v, %v", resp, err)
 	}
-	requireText(t, fmt.Sprint(resp.Assignment.Topics), "[0 1 2 3]")
+	e2ekit.RequireText(t, fmt.Sprint(resp.Assignment.Topics), "[0 1 2 3]")
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -207,7 +208,7 @@ func TestLateReplicaQuarantinesItsRecordsAlsoUnderThePreviousRelease(t *testing.
 	s.requireValuesOnBroker3("x")
 	requireStrayLog := func() {
 		t.Helper()
-		requireText(t, s.MustShell(fmt.Sprintf("kctl log dump '%s'/log/t-0.*-stray --records", s.Broker(1).Data)),
+		e2ekit.RequireText(t, s.MustShell(fmt.Sprintf("kctl log dump '%s'/log/t-0.*-stray --records", s.Broker(1).Data)),
 			"precious")
 	}
 	requireStrayLog()
@@ -272,7 +273,7 @@ func TestLossIsReportedWhenBothDisksOfABrokerAcceptedWrites(t *testing.T) {
 	s.requireValues("t", "x")
 	s.dismiss("t-0 has lost records within offsets 0 to 1", "-stray")
 	kept := s.MustShell(fmt.Sprintf("kctl log dump '%s'.*-stray --committed", s.partitionDir()))
-	requireText(t, kept, `"a"`, `"b"`)
+	e2ekit.RequireText(t, kept, `"a"`, `"b"`)
 }
 
 func TestFormerReplicaKeepsRecordsThatTheLeaderSilentlyLost(t *testing.T) {
@@ -345,7 +346,7 @@ func TestFormerReplicaKeepsRecordsThatARepairDiscarded(t *testing.T) {
 	s := leadingWithAHole(t)
 	s.MustKctl("partition", "reassign", "t", "--to", "3,2", "--yes", "--wait")
 	s.Broker(1).Start()
-	awaitKctl(t, s.Cluster, "records that a former replica had", "doctor", "--only", "records-lost", "-o", "json")
+	proc.AwaitKctl(t, s.Cluster, "records that a former replica had", "doctor", "--only", "records-lost", "-o", "json")
 	s.requireOutput("broker prune 1 --yes", 0, "; use --kept to delete protected logs")
 	s.dismiss("t-0 has lost records within offsets 2 to 2")
 }

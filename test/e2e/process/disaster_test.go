@@ -22,6 +22,7 @@ import (
 	"github.com/karstlog/karst/internal/archive/objstore/objstoretest/s3test"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/kctlmsg"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -42,7 +43,7 @@ func TestRestoreAfterAllDisksAreLost(t *testing.T) {
 	backups = append(backups, load.backUp(func() {}), load.backUp(func() {}))
 	for _, b := range old.Brokers {
 		b.Kill()
-		noError(t, os.RemoveAll(b.Data))
+		e2ekit.NoError(t, os.RemoveAll(b.Data))
 	}
 	load.stop()
 
@@ -60,13 +61,13 @@ func TestRestoreAfterAllDisksAreLost(t *testing.T) {
 		drill.kctl("backup", "restore", "--from", s3.Settings()["karst.store"], "--point", p.name)
 		drill.verify(p)
 		admin := kadm.NewClient(drill.client("root"))
-		deleted, err := admin.DeleteTopics(within(t), bankTopics...)
-		noError(t, errors.Join(err, deleted.Error()))
-		_, err = admin.AlterUserSCRAMs(within(t), []kadm.DeleteSCRAM{{User: "ann", Mechanism: kadm.ScramSha512}}, nil)
-		noError(t, err)
-		_, err = admin.DeleteACLs(within(t), kadm.NewACLs().Topics("debits").Allow("User:ann").AllowHosts().
+		deleted, err := admin.DeleteTopics(e2ekit.Within(t), bankTopics...)
+		e2ekit.NoError(t, errors.Join(err, deleted.Error()))
+		_, err = admin.AlterUserSCRAMs(e2ekit.Within(t), []kadm.DeleteSCRAM{{User: "ann", Mechanism: kadm.ScramSha512}}, nil)
+		e2ekit.NoError(t, err)
+		_, err = admin.DeleteACLs(e2ekit.Within(t), kadm.NewACLs().Topics("debits").Allow("User:ann").AllowHosts().
 			Operations(kadm.OpAny).ResourcePatternType(kadm.ACLPatternAny))
-		noError(t, err)
+		e2ekit.NoError(t, err)
 	}
 }
 
@@ -96,7 +97,7 @@ func startBank(t *testing.T, s3 *s3test.Server, n int, owns bool) bank {
 	cl := b.client("root")
 	defer cl.Close()
 	testkit.Eventually(t, "root logs in, and all brokers are there", func() bool {
-		brokers, err := kadm.NewClient(cl).ListBrokers(within(t))
+		brokers, err := kadm.NewClient(cl).ListBrokers(e2ekit.Within(t))
 		return err == nil && len(brokers) == n
 	})
 	return b
@@ -112,7 +113,7 @@ func (b bank) options(user string, opts ...kgo.Opt) []kgo.Opt {
 }
 
 func (b bank) client(user string, opts ...kgo.Opt) *kgo.Client {
-	return client(b.t, "", b.options(user, opts...)...)
+	return e2ekit.Client(b.t, "", b.options(user, opts...)...)
 }
 
 func (b bank) command(args ...string) *exec.Cmd {
@@ -137,7 +138,7 @@ func (b bank) awaitArchiveStatus(what string, ok func(kctlmsg.ArchiveStatus) boo
 	defer cl.Close()
 	testkit.Eventually(b.t, what, func() bool {
 		for _, seed := range cl.SeedBrokers() {
-			a, err := kctlmsg.DescribeArchive.Call(within(b.t), seed, kctlmsg.ArchiveRequest{})
+			a, err := kctlmsg.DescribeArchive.Call(e2ekit.Within(b.t), seed, kctlmsg.ArchiveRequest{})
 			if err == nil && a.Backups != nil && ok(a) {
 				controller = b.Broker(int(a.Broker))
 			}
@@ -169,15 +170,15 @@ func (b bank) setUp() {
 		"copies-1": {}, "copies-2": {},
 	} {
 		settings["min.insync.replicas"] = new("2")
-		_, err := admin.CreateTopic(within(b.t), bankPartitions, 3, settings, topic)
-		noError(b.t, err)
+		_, err := admin.CreateTopic(e2ekit.Within(b.t), bankPartitions, 3, settings, topic)
+		e2ekit.NoError(b.t, err)
 	}
-	users, err := admin.AlterUserSCRAMs(within(b.t), nil,
+	users, err := admin.AlterUserSCRAMs(e2ekit.Within(b.t), nil,
 		[]kadm.UpsertSCRAM{{User: "ann", Password: "ann-secret", Mechanism: kadm.ScramSha512, Iterations: 4096}})
-	noError(b.t, errors.Join(err, users.Error()))
-	_, err = admin.CreateACLs(within(b.t), kadm.NewACLs().Topics("debits").Allow("User:ann").Operations(kadm.OpRead).
+	e2ekit.NoError(b.t, errors.Join(err, users.Error()))
+	_, err = admin.CreateACLs(e2ekit.Within(b.t), kadm.NewACLs().Topics("debits").Allow("User:ann").Operations(kadm.OpRead).
 		ResourcePatternType(kadm.ACLPatternLiteral))
-	noError(b.t, err)
+	e2ekit.NoError(b.t, err)
 }
 
 // bankBackup is a complete backup, with the transfers that were committed before it was requested.
@@ -223,14 +224,14 @@ func (b bank) takeOverUnderKills() {
 		for range 6 {
 			select {
 			case turns <- struct{}{}:
-			case <-within(b.t).Done():
+			case <-e2ekit.Within(b.t).Done():
 				b.t.Fatal("the restore reads no piece")
 			}
 		}
 	}
 	args := []string{"backup", "restore", "--take-over", "--owner-is-gone", "--yes"}
 	first := b.command(args...)
-	noError(b.t, first.Start())
+	e2ekit.NoError(b.t, first.Start())
 	// Planning the restore can read data objects too. A kill during that phase would leave nothing
 	// to resume.
 	b.awaitArchiveStatus("the restore has started", func(a kctlmsg.ArchiveStatus) bool {
@@ -253,7 +254,7 @@ func (b bank) takeOverUnderKills() {
 	again := b.command(args...)
 	printedText := &text{}
 	again.Stdout, again.Stderr = printedText, printedText
-	noError(b.t, again.Start())
+	e2ekit.NoError(b.t, again.Start())
 	testkit.Eventually(b.t, "kctl has found the restore", func() bool { return printedText.has("was already started") })
 	release()
 	if err := again.Wait(); err != nil || !printedText.has("done") {
@@ -264,10 +265,10 @@ func (b bank) takeOverUnderKills() {
 // verify resumes the applications as users would, and checks all records.
 func (b bank) verify(p bankBackup) {
 	b.t.Helper()
-	ctx := within(b.t)
+	ctx := e2ekit.Within(b.t)
 	for n := range bankPartitions { // each partition of debits gets one
 		cl := b.client("root", transactional(ctx, "transfers", txnProtocols[n%2])...)
-		noError(b.t, transfer(ctx, cl, fmt.Sprint("after-", n), 1+n, true))
+		e2ekit.NoError(b.t, transfer(ctx, cl, fmt.Sprint("after-", n), 1+n, true))
 		cl.Close()
 		p.has = append(slices.Clip(p.has), fmt.Sprint("after-", n))
 	}
@@ -309,7 +310,7 @@ func (b bank) amounts(user, topic string) map[string]int {
 	b.t.Helper()
 	cl := b.client(user, kgo.ConsumeTopics(topic), kgo.KeepControlRecords())
 	defer cl.Close()
-	ctx, amounts := within(b.t), map[string]int{}
+	ctx, amounts := e2ekit.Within(b.t), map[string]int{}
 	for left := b.ends(ctx, cl, topic); len(left) > 0; {
 		cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
 			if r.Offset+1 >= left[r.Partition] {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -63,5 +64,5 @@ func TestMajorityStartsWithoutItsSeedBroker(t *testing.T) {
 	}
 	only(two, three, four)
 	c.AwaitHealth()
-	requireText(t, c.MustShell("kctl consume t -n 100 | wc -l"), "100")
+	e2ekit.RequireText(t, c.MustShell("kctl consume t -n 100 | wc -l"), "100")
 }

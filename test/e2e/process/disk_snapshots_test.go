@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -37,7 +38,7 @@ func (s testCluster) requireStrayLog(b *proc.Broker, topic string, values ...str
 	})
 	dump := s.MustKctl("log", "dump", "--committed", filepath.Dir(marks[0]))
 	for _, v := range values {
-		requireText(s.t, dump, fmt.Sprintf(`"value":%q`, v))
+		e2ekit.RequireText(s.t, dump, fmt.Sprintf(`"value":%q`, v))
 	}
 }
 
@@ -46,8 +47,8 @@ func (s testCluster) commitOne(topic, value string) {
 	s.t.Helper()
 	cl := s.client(kgo.TransactionalID("t"), kgo.DefaultProduceTopic(topic))
 	defer cl.Close()
-	noErrors(s.t, cl.BeginTransaction(), cl.ProduceSync(within(s.t), kgo.StringRecord(value)).FirstErr(),
-		cl.EndTransaction(within(s.t), kgo.TryCommit))
+	e2ekit.NoError(s.t, cl.BeginTransaction(), cl.ProduceSync(e2ekit.Within(s.t), kgo.StringRecord(value)).FirstErr(),
+		cl.EndTransaction(e2ekit.Within(s.t), kgo.TryCommit))
 }
 
 // Only broker 2 knows of a topic. It starts when the two others have elected a controller.
@@ -68,7 +69,7 @@ func TestIntactBrokerRejectsAMajorityWithOlderMetadata(t *testing.T) {
 	behind.Await("serve clients", behind.ReportedReady)
 	s.createOnBrokers("meanwhile", "1,3")
 	for range 2 { // a supervisor starts it again
-		requireText(t, intact.ExpectStartFailure(), "metadata has gone back", "kctl cluster recover")
+		e2ekit.RequireText(t, intact.ExpectStartFailure(), "metadata has gone back", "kctl cluster recover")
 	}
 
 	restored.Stop()
@@ -93,7 +94,7 @@ func TestSingleBrokerRejectsMetadataThatIsOlderThanItsLogs(t *testing.T) {
 	b.Stop()
 	b.Restore(snapshot, "raft")
 	for range 2 {
-		requireText(t, b.ExpectStartFailure(), "metadata has gone back", "kctl cluster recover")
+		e2ekit.RequireText(t, b.ExpectStartFailure(), "metadata has gone back", "kctl cluster recover")
 	}
 
 	s.Recover(b).Start()
@@ -158,7 +159,7 @@ func TestMirrorFollowsARecoveredSource(t *testing.T) {
 		list := standby.mirror(0, "list")
 		return testkit.ErrorUnless(strings.Contains(list, "FAILED"), "the mirror has not noticed:\n%s", list)
 	})
-	requireText(t, standby.AwaitFinding("mirror-failed").Evidence, "offset 2")
+	e2ekit.RequireText(t, standby.AwaitFinding("mirror-failed").Evidence, "offset 2")
 	standby.requireValues("t", "a b lost")
 	standby.ApplyDoctorFix("mirror-failed", "recover")
 	standby.awaitEqual("old")
@@ -191,7 +192,7 @@ func TestRecoveriesNeverReuseASchemaID(t *testing.T) {
 	id := regexp.MustCompile(`"id":\d+`)
 	given := map[string]bool{}
 	register := func() {
-		reply := awaitRegistry(t, b, http.StatusOK, "POST", fmt.Sprintf("/subjects/s%d/versions", len(given)),
+		reply := e2ekit.AwaitRegistry(t, b, http.StatusOK, "POST", fmt.Sprintf("/subjects/s%d/versions", len(given)),
 			fmt.Sprintf(`{"schemaType":"JSON","schema":"{\"const\":%d}"}`, len(given)))
 		if given[id.FindString(reply)] {
 			t.Fatalf("schema %d gets the id of another: %s", len(given), reply)
@@ -205,6 +206,6 @@ func TestRecoveriesNeverReuseASchemaID(t *testing.T) {
 		s.recoverFrom(snapshot)
 		register()
 		register()
-		requireText(t, awaitRegistry(t, b, http.StatusOK, "GET", "/schemas/ids/1/schema", ""), `"const":0`)
+		e2ekit.RequireText(t, e2ekit.AwaitRegistry(t, b, http.StatusOK, "GET", "/schemas/ids/1/schema", ""), `"const":0`)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 )
 
 // Two replicas have different records at the same offset and leader epoch, as after writes to a
@@ -34,8 +35,8 @@ func TestFollowerWithDifferentRecordsInTheSameEpochIsRebuilt(t *testing.T) {
 	s.Broker(3).Stop()
 	s.requireValues("t", "a b replaced")
 	logs := filepath.Join(s.Broker(1).Data, "log")
-	requireText(t, s.MustShell(fmt.Sprintf("kctl log dump '%s'/t-0.*-stray --records", logs)), "precious")
-	requireText(t, s.MustShell(fmt.Sprintf("ls '%s'/t-0.*-stray && cat '%[1]s'/karst.losses", logs)),
+	e2ekit.RequireText(t, s.MustShell(fmt.Sprintf("kctl log dump '%s'/t-0.*-stray --records", logs)), "precious")
+	e2ekit.RequireText(t, s.MustShell(fmt.Sprintf("ls '%s'/t-0.*-stray && cat '%[1]s'/karst.losses", logs)),
 		"karst.keep", `"from":2,"to":3`)
 	if strays, _ := filepath.Glob(filepath.Join(logs, "*-stray")); len(strays) != 1 {
 		t.Error("set aside:", strays)
@@ -45,7 +46,7 @@ func TestFollowerWithDifferentRecordsInTheSameEpochIsRebuilt(t *testing.T) {
 // rewriteLastRecord replaces a value in a segment's last batch, and keeps its checksum valid.
 func rewriteLastRecord(t *testing.T, segment, from, to string) {
 	content, err := os.ReadFile(segment)
-	noError(t, err)
+	e2ekit.NoError(t, err)
 	content = bytes.Replace(content, []byte(from), []byte(to), 1)
 	var last batch.Batch
 	for b, rest, err := batch.Next(content); err == nil; b, rest, err = batch.Next(rest) {
@@ -53,5 +54,5 @@ func rewriteLastRecord(t *testing.T, segment, from, to string) {
 	}
 	const crcAt = 17
 	binary.BigEndian.PutUint32(last[crcAt:], crc32.Checksum(last[crcAt+4:], crc32.MakeTable(crc32.Castagnoli)))
-	noError(t, os.WriteFile(segment, content, 0o644))
+	e2ekit.NoError(t, os.WriteFile(segment, content, 0o644))
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -29,22 +30,22 @@ func TestDoctorReportsTheDeadBroker(t *testing.T) {
 	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
 	c.MustKctl("topic", "create", "single", "-p", "3", "-r", "1")
 	c.Broker(2).Signal(syscall.SIGSTOP)
-	health := awaitKctl(t, c, "leader election for 1 partition is waiting for broker 2", "cluster", "health")
-	requireText(t, health, "--give-up")
+	health := proc.AwaitKctl(t, c, "leader election for 1 partition is waiting for broker 2", "cluster", "health")
+	e2ekit.RequireText(t, health, "--give-up")
 	for _, id := range []int{1, 3} { // health has the controller's view, but doctor takes the partitions from any broker
 		awaitMetadata(t, c.Broker(id).Addr, "two brokers", func(m *kmsg.MetadataResponse) bool { return len(m.Brokers) == 2 })
 	}
 
 	t.Setenv("COLUMNS", "80")
 	doctor, _, code := c.Kctl("doctor")
-	requireText(t, strings.Join(strings.Fields(doctor), " "), "critical broker-down broker 2", "dead for at least",
+	e2ekit.RequireText(t, strings.Join(strings.Fields(doctor), " "), "critical broker-down broker 2", "dead for at least",
 		"FIX start the broker", "under-replicated broker 2 the broker has 3 replicas out of sync",
 		"leader election is waiting for broker 2")
 	if code != 10 || strings.Contains(doctor, "too-few-brokers") {
 		t.Errorf("status %d:\n%s", code, doctor)
 	}
 	health, _, _ = c.Kctl("cluster", "health")
-	all := doctor + health + awaitKctl(t, c, "brokers 2/3 alive", "cluster", "status")
+	all := doctor + health + proc.AwaitKctl(t, c, "brokers 2/3 alive", "cluster", "status")
 	for line := range strings.SplitSeq(all, "\n") {
 		if len(line) > 80 {
 			t.Errorf("wider than the terminal: %s", line)
@@ -90,10 +91,10 @@ func TestDecommissionIsCompletedOrChangesNothing(t *testing.T) {
 
 	c.MustKctl("topic", "create", "u", "-p", "3", "-r", "1")
 	id := controller(t, c)
-	requireText(t, c.MustKctl("cluster", "decommission", strconv.Itoa(id), "--yes"), fmt.Sprintf("broker %d was removed from the cluster", id))
-	adm := kadm.NewClient(client(t, c.Broker(id%3+1).Addr))
+	e2ekit.RequireText(t, c.MustKctl("cluster", "decommission", strconv.Itoa(id), "--yes"), fmt.Sprintf("broker %d was removed from the cluster", id))
+	adm := kadm.NewClient(e2ekit.Client(t, c.Broker(id%3+1).Addr))
 	testkit.Eventually(t, "clients see two brokers", func() bool {
-		brokers, err := adm.ListBrokers(within(t))
+		brokers, err := adm.ListBrokers(e2ekit.Within(t))
 		return err == nil && len(brokers) == 2
 	})
 
@@ -110,10 +111,10 @@ func TestVoterThatTheMajorityNeedsIsNotRemoved(t *testing.T) {
 	needed := strconv.Itoa(dead%3 + 1)
 	c.Broker(dead).Stop()
 	_, printedText, _ := c.Kctl("cluster", "decommission", needed, "--yes")
-	requireText(t, printedText, "only 1 of the 2 remaining voters")
+	e2ekit.RequireText(t, printedText, "only 1 of the 2 remaining voters")
 	c.Broker(dead).Start()
 	c.AwaitHealth()
-	requireText(t, c.MustKctl("cluster", "decommission", needed, "--yes"), "was removed from the cluster")
+	e2ekit.RequireText(t, c.MustKctl("cluster", "decommission", needed, "--yes"), "was removed from the cluster")
 }
 
 func TestDoctorReportsAFullDirectory(t *testing.T) {
@@ -122,6 +123,6 @@ func TestDoctorReportsAFullDirectory(t *testing.T) {
 	c.Broker(1).SetFlags("--bootstrap")
 	c.Start()
 	c.MustKctl("config", "set", "broker", "1", "karst.disk.reserve=1000000000000000000")
-	requireText(t, awaitKctl(t, c, "critical", "doctor", "--only", "dir-full"), c.Broker(1).Data)
-	requireText(t, c.MustKctl("cluster", "status"), " is full: ")
+	e2ekit.RequireText(t, proc.AwaitKctl(t, c, "critical", "doctor", "--only", "dir-full"), c.Broker(1).Data)
+	e2ekit.RequireText(t, c.MustKctl("cluster", "status"), " is full: ")
 }

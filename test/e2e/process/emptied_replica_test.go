@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -26,15 +27,15 @@ func newOldRecords(t *testing.T, released string) oldRecords {
 	c.SetBinary(released)
 	c.Start()
 	c.AwaitHealth()
-	a := oldRecords{&absentReplica{T: t, c: c, cl: client(t, c.Broker(1).Addr), topics: []string{"t"}}}
+	a := oldRecords{&absentReplica{T: t, c: c, cl: e2ekit.Client(t, c.Broker(1).Addr), topics: []string{"t"}}}
 	c.MustKctl("topic", "create", "t", "-p", "1", "-r", "3")
 	a.lead(1, 3, 2)
 	records := make([]*kgo.Record, 1000)
 	for i := range records {
 		records[i] = &kgo.Record{Topic: "t", Value: []byte("old record"), Timestamp: time.Now().AddDate(0, 0, -30)}
 	}
-	plain := client(t, c.Broker(1).Addr, kgo.ProducerBatchCompression(kgo.NoCompression()))
-	a.must(plain.ProduceSync(within(t), records...).FirstErr())
+	plain := e2ekit.Client(t, c.Broker(1).Addr, kgo.ProducerBatchCompression(kgo.NoCompression()))
+	a.must(plain.ProduceSync(e2ekit.Within(t), records...).FirstErr())
 	a.awaitStored(1000, "t-0", 1, 2, 3)
 	return a
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 )
 
 func TestLossReportClearsWhenTheOldLeaderLeadsAgain(t *testing.T) {
@@ -73,11 +74,11 @@ func TestCrashOfAllBrokersLeavesNoStrayLog(t *testing.T) {
 	s := startForBrokerLoss(t, 3, "auto.leader.rebalance.enable=false")
 	s.createOnBrokers("t", "3,1,2", "min.insync.replicas=2")
 	cl := s.client(kgo.DefaultProduceTopic("t"), kgo.DisableIdempotentWrite(), kgo.RequiredAcks(kgo.LeaderAck()))
-	noError(t, cl.ProduceSync(within(t), kgo.StringRecord("c")).FirstErr())
+	e2ekit.NoError(t, cl.ProduceSync(e2ekit.Within(t), kgo.StringRecord("c")).FirstErr())
 	s.AwaitHealth()
 	s.Broker(1).Signal(syscall.SIGSTOP)
 	s.Broker(2).Signal(syscall.SIGSTOP)
-	noError(t, cl.ProduceSync(within(t), kgo.StringRecord("in flight")).FirstErr())
+	e2ekit.NoError(t, cl.ProduceSync(e2ekit.Within(t), kgo.StringRecord("in flight")).FirstErr())
 	for _, b := range s.Brokers {
 		b.Kill()
 	}

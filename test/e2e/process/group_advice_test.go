@@ -19,26 +19,19 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/internal/util/vfs"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
-
-func plainClient(t *testing.T, c *proc.Cluster, opts ...kgo.Opt) *kgo.Client {
-	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(c.Bootstrap()...),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))...)
-	noError(t, err)
-	t.Cleanup(cl.Close)
-	return cl
-}
 
 func TestAdviceForGroupsThatLoseRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
 	c.Start()
 	c.MustKctl("topic", "create", "t", "-p", "1", "-c", "retention.ms=1h")
-	cl := plainClient(t, c)
+	cl := e2ekit.PlainClient(t, c)
 	for range 5 {
 		r := &kgo.Record{Topic: "t", Timestamp: time.Now().Add(-30 * time.Minute)}
-		noError(t, cl.ProduceSync(t.Context(), r).FirstErr())
+		e2ekit.NoError(t, cl.ProduceSync(t.Context(), r).FirstErr())
 	}
 	var first kadm.Offsets
 	first.AddOffset("t", 0, 0, -1)
@@ -57,7 +50,7 @@ func TestAdviceForGroupsThatLoseRecords(t *testing.T) {
 	}
 
 	c.MustKctl("topic", "trim", "t", "--before-offset", "5", "--yes")
-	noError(t, cl.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr())
+	e2ekit.NoError(t, cl.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr())
 	c.MustKctl("consume", "t", "-g", "it's idle", "-s", "start", "-n", "1")
 	if f := c.ApplyDoctorFix("group-lost-records"); !strings.Contains(f.Evidence, "The group has lost 2 records") {
 		t.Errorf("%+v", f)
@@ -67,10 +60,10 @@ func TestAdviceForGroupsThatLoseRecords(t *testing.T) {
 	}
 
 	c.MustKctl("topic", "create", "short", "-p", "1")
-	noError(t, cl.ProduceSync(t.Context(), &kgo.Record{Topic: "short"}).FirstErr())
+	e2ekit.NoError(t, cl.ProduceSync(t.Context(), &kgo.Record{Topic: "short"}).FirstErr())
 	var beyond kadm.Offsets // as after the loss of the log
 	beyond.AddOffset("short", 0, 150, -1)
-	noError(t, kadm.NewClient(cl).CommitAllOffsets(t.Context(), "ahead", beyond))
+	e2ekit.NoError(t, kadm.NewClient(cl).CommitAllOffsets(t.Context(), "ahead", beyond))
 	if f := c.ApplyDoctorFix("group-trouble"); !strings.Contains(f.Evidence, "The group will skip") {
 		t.Errorf("%+v", f)
 	}
@@ -81,14 +74,14 @@ func TestAdviceForGroupsThatLoseRecords(t *testing.T) {
 
 // evictTopic takes a topic's segments out of the page cache.
 func evictTopic(t *testing.T, b *proc.Broker, topic string) {
-	noError(t, filepath.WalkDir(b.Data, func(path string, _ fs.DirEntry, _ error) error {
+	e2ekit.NoError(t, filepath.WalkDir(b.Data, func(path string, _ fs.DirEntry, _ error) error {
 		if !strings.HasSuffix(path, ".log") || !strings.HasPrefix(filepath.Base(filepath.Dir(path)), topic+"-") {
 			return nil
 		}
 		f, err := vfs.OS().OpenFile(path, os.O_RDONLY, 0)
-		noError(t, err)
+		e2ekit.NoError(t, err)
 		defer func() { _ = f.Close() }()
-		noError(t, f.Sync())
+		e2ekit.NoError(t, f.Sync())
 		f.DropCache(0)
 		if f.Cached(1 << 20) {
 			testkit.SkipOrFail(t, "the file system of %s keeps its pages in the cache", b.Data)
@@ -99,7 +92,7 @@ func evictTopic(t *testing.T, b *proc.Broker, topic string) {
 
 // followTail writes to the topic live and reads its end, until the test ends.
 func followTail(t *testing.T, c *proc.Cluster) {
-	cl := plainClient(t, c, kgo.ConsumeTopics("live"))
+	cl := e2ekit.PlainClient(t, c, kgo.ConsumeTopics("live"))
 	round := func() {
 		cl.ProduceSync(t.Context(), &kgo.Record{Topic: "live", Value: []byte("new")})
 		cl.PollFetches(t.Context())
@@ -122,10 +115,10 @@ func TestReplayRateLimitIsReportedAndCanBeLifted(t *testing.T) {
 	c.Start()
 	c.MustKctl("topic", "create", "old", "-p", "3")
 	c.MustKctl("topic", "create", "live", "-p", "1")
-	b, producer := c.Broker(1), plainClient(t, c)
+	b, producer := c.Broker(1), e2ekit.PlainClient(t, c)
 	for i := range int32(partitions * perPartition) {
 		r := &kgo.Record{Topic: "old", Partition: i % partitions, Value: make([]byte, 512<<10)}
-		noError(t, producer.ProduceSync(t.Context(), r).FirstErr())
+		e2ekit.NoError(t, producer.ProduceSync(t.Context(), r).FirstErr())
 	}
 	evictTopic(t, b, "old")
 	c.MustKctl("config", "set", "broker", "default", "karst.replay.bytes.per.second=1")
@@ -148,10 +141,10 @@ func TestReplayRateLimitIsReportedAndCanBeLifted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	consume := exec.CommandContext(ctx, proc.Binary(t), "consume", "old", "-s", "start", "-n", "200", "-b", b.Addr)
 	printedText, err := consume.StderrPipe()
-	noError(t, err)
-	noError(t, consume.Start())
+	e2ekit.NoError(t, err)
+	e2ekit.NoError(t, consume.Start())
 	defer func() { cancel(); _ = consume.Wait() }()
-	member := plainClient(t, c, kgo.ConsumeTopics("old"), kgo.ConsumerGroup("g"))
+	member := e2ekit.PlainClient(t, c, kgo.ConsumeTopics("old"), kgo.ConsumerGroup("g"))
 	hints := bufio.NewScanner(printedText)
 	if !hints.Scan() || !strings.Contains(hints.Text(), "have not sent yet") {
 		t.Fatalf("kctl consume says %q", hints.Text())

@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/util/groupoffsets"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -22,13 +23,13 @@ func TestKilledCoordinatorLosesNoCommit(t *testing.T) {
 	const groups, kills = 8, 4
 	b := proc.New(t, proc.Options{Settings: []string{"offsets.topic.num.partitions=3"}})
 	b.Start()
-	create(t, client(t, b.Addr), "t", 1)
+	e2ekit.Create(t, e2ekit.Client(t, b.Addr), "t", 1)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	var responded, tried [groups]atomic.Int64
 	var wg sync.WaitGroup
 	for g := range groups {
-		adm := kadm.NewClient(client(t, b.Addr))
+		adm := kadm.NewClient(e2ekit.Client(t, b.Addr))
 		wg.Go(func() {
 			for n := int64(1); ctx.Err() == nil; n++ {
 				tried[g].Store(n)
@@ -78,7 +79,7 @@ func commitOnce(ctx context.Context, adm *kadm.Client, group string, at int64) e
 
 func committed(t *testing.T, addr, group string) int64 {
 	t.Helper()
-	res, err := groupoffsets.Fetch(within(t), kadm.NewClient(client(t, addr)), group)
+	res, err := groupoffsets.Fetch(e2ekit.Within(t), kadm.NewClient(e2ekit.Client(t, addr)), group)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,15 +140,15 @@ func TestOffsetsTopicGetsReplicasAsBrokersJoin(t *testing.T) {
 	first := c.Broker(1)
 	first.SetFlags("--bootstrap")
 	first.Start()
-	create(t, client(t, first.Addr), "t", 1)
+	e2ekit.Create(t, e2ekit.Client(t, first.Addr), "t", 1)
 	commit := func(addr string, at int64) {
 		t.Helper()
-		adm := kadm.NewClient(client(t, addr))
+		adm := kadm.NewClient(e2ekit.Client(t, addr))
 		testkit.Eventually(t, fmt.Sprint("the commit of ", at), func() bool { return commitOnce(t.Context(), adm, "g", at) == nil })
 	}
 	commit(first.Addr, 7)
 	replicas := func(addr string) (least, inSync int) {
-		topics, err := kadm.NewClient(client(t, addr)).ListTopicsWithInternal(within(t), "__consumer_offsets")
+		topics, err := kadm.NewClient(e2ekit.Client(t, addr)).ListTopicsWithInternal(e2ekit.Within(t), "__consumer_offsets")
 		if err != nil || len(topics["__consumer_offsets"].Partitions) != 3 {
 			return 0, 0
 		}

@@ -7,8 +7,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
-	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -16,23 +14,9 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/util/vfs"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
-
-// TestHTTPPage runs the commands of docs/http.md in one shell, and `kctl serve` in another.
-func TestHTTPPage(t *testing.T) {
-	testkit.SlowParallel(t)
-	s := newSite(t, siteOptions{})
-	text, err := os.ReadFile("../../../docs/http.md")
-	s.check(err)
-	blocks := regexp.MustCompile("(?s)(?:```sh|<!-- staging:)\n(.*?)(?:```|-->)").FindAllStringSubmatch(string(text), -1)
-	script := "export KARST_OFFSETS_TOPIC_NUM_PARTITIONS=1\n" + strings.TrimSpace(blocks[0][1]) + " >>k1.log 2>&1 &\n"
-	for _, block := range blocks[1:] {
-		script += block[1]
-	}
-	requireText(t, s.sh(script), `{"offsets":[{"partition":`, `"key":"o-1","headers":[],"value":{"total":12}`,
-		`"more":false`, `"error_code":null`, `"error_code":200`)
-}
 
 // On a busy machine the collector falls behind, and RSS shows that rather than the streams.
 var stalledRSS = flag.Bool("stalled-rss", false, "whether TestThousandStalledStreams also limits the RSS")
@@ -45,11 +29,11 @@ func TestThousandStalledStreams(t *testing.T) {
 	}
 	b := proc.New(t, proc.Options{Env: []string{"GOGC=100"}})
 	b.Start()
-	create(t, client(t, b.Addr), "t", 2)
+	e2ekit.Create(t, e2ekit.Client(t, b.Addr), "t", 2)
 	const path = "/v1/topics/t/records"
 	call := func(method, uri, body string, status int) {
 		t.Helper()
-		r, _ := http.NewRequestWithContext(within(t), method, "http://"+b.HTTP+uri, strings.NewReader(body)) // valid
+		r, _ := http.NewRequestWithContext(e2ekit.Within(t), method, "http://"+b.HTTP+uri, strings.NewReader(body)) // valid
 		r.Header.Set("Content-Type", "application/x-ndjson")
 		r.Close = true
 		resp, err := http.DefaultClient.Do(r)

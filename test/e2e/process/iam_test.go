@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/security/certs/certstest"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/testkit/managedkafka"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -47,7 +48,7 @@ sasl.client.callback.handler.class=software.amazon.msk.auth.iam.IAMClientCallbac
 }
 
 func (s *mskSite) command(line string, env ...string) *exec.Cmd {
-	cmd := exec.CommandContext(within(s.t), proc.Binary(s.t), strings.Fields(line)...)
+	cmd := exec.CommandContext(e2ekit.Within(s.t), proc.Binary(s.t), strings.Fields(line)...)
 	cmd.Env, cmd.Dir, cmd.Stdin = append(s.iam.Env(), env...), s.dir, strings.NewReader("record\n")
 	return cmd
 }
@@ -82,8 +83,8 @@ func TestKctlAuthenticatesWithIAM(t *testing.T) {
 	if out := s.run(true, "kafka-topics --list"+login, id, secret); out != "t\n" || s.iam.IssuedKeys() > 0 {
 		t.Errorf("with a key, after %d keys of the role: %s", s.iam.IssuedKeys(), out)
 	}
-	requireText(t, s.run(false, "topic list"+login, id, secret+"x"), "Access denied")
-	requireText(t, s.run(false, "topic list"+login, "AWS_REGION=us-east-1"), "Access denied")
+	e2ekit.RequireText(t, s.run(false, "topic list"+login, id, secret+"x"), "Access denied")
+	e2ekit.RequireText(t, s.run(false, "topic list"+login, "AWS_REGION=us-east-1"), "Access denied")
 
 	fetches := s.iam.UsedNewKey(kmsg.Fetch)
 	var out strings.Builder
@@ -113,7 +114,7 @@ func TestMirrorAuthenticatesWithTheBrokersIAMRole(t *testing.T) {
 		}
 	}
 	s.proxy.SetService(misleading)
-	requireText(t, s.preview(create), `credentials for "`+other.Addr)
+	e2ekit.RequireText(t, s.preview(create), `credentials for "`+other.Addr)
 	s.proxy.SetService(s.service)
 
 	s.run(true, create)
@@ -121,7 +122,7 @@ func TestMirrorAuthenticatesWithTheBrokersIAMRole(t *testing.T) {
 	fetches, polls := s.iam.UsedNewKey(kmsg.Fetch), s.iam.UsedNewKey(kmsg.DescribeConfigs)
 	testkit.Eventually(t, "requests under new keys", func() bool { return fetches() && polls() })
 	s.run(true, "produce t"+s.direct)
-	requireText(t, s.run(true, "consume t -s start -n 2"+here), "record\nrecord\n")
+	e2ekit.RequireText(t, s.run(true, "consume t -s start -n 2"+here), "record\nrecord\n")
 	s.run(true, "mirror verify msk"+here)
 	s.run(true, "mirror cutover msk --freeze --yes"+here)
 
@@ -129,9 +130,9 @@ func TestMirrorAuthenticatesWithTheBrokersIAMRole(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(s.dir, ".kctl.yaml"), []byte(profile), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	requireText(t, s.run(false, "mirror verify msk --profile p"), "KCTL_TRUST=")
+	e2ekit.RequireText(t, s.run(false, "mirror verify msk --profile p"), "KCTL_TRUST=")
 	withKey := "mirror verify msk --profile p -c sasl.username=id -c sasl.password=env:SECRET"
-	requireText(t, s.run(false, withKey, "SECRET=mine"), "KCTL_TRUST=")
+	e2ekit.RequireText(t, s.run(false, withKey, "SECRET=mine"), "KCTL_TRUST=")
 }
 
 func TestMirrorAuthenticatesWithAnAccessKey(t *testing.T) {
@@ -139,7 +140,7 @@ func TestMirrorAuthenticatesWithAnAccessKey(t *testing.T) {
 	target := s.newTarget("karst.mirror.key=" + strings.Repeat("k", 32))
 	here := " -b " + target.Addr
 	create := "mirror create msk --mirror-config " + s.file + here
-	requireText(t, s.preview(create), "karst.mirror.aws.allowed.hosts")
+	e2ekit.RequireText(t, s.preview(create), "karst.mirror.aws.allowed.hosts")
 
 	create += " -c sasl.username=" + managedkafka.AccessKey + " -c sasl.password=@" + certstest.File(t, managedkafka.SecretKey)
 	s.run(true, create)

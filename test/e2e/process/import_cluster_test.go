@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -32,7 +33,7 @@ func TestSeveralBrokersDoNotFormAClusterOverExistingLogs(t *testing.T) {
 	one.Launch()
 	two.Launch()
 	testkit.Eventually(t, "a broker has exited or both serve", func() bool { return !one.Running() || !two.Running() || one.ReportedReady() && two.ReportedReady() })
-	requireText(t, strings.Join(strings.Fields(one.Log()+two.Log()), " "), "cannot form a new multi-broker cluster on existing logs")
+	e2ekit.RequireText(t, strings.Join(strings.Fields(one.Log()+two.Log()), " "), "cannot form a new multi-broker cluster on existing logs")
 	for _, b := range c.Brokers {
 		b.Kill()
 		if dirs := partitionDirs(b); len(dirs) != 2 {

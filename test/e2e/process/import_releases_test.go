@@ -8,13 +8,14 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // withoutMetadataLog returns a Kafka log directory whose cleanup policies are unknown, as under
 // ZooKeeper.
 func withoutMetadataLog(t *testing.T) string {
-	logs := unpack(t, kafkaLogs)
+	logs := e2ekit.Unpack(t, kafkaLogs)
 	if err := os.RemoveAll(filepath.Join(logs, "__cluster_metadata-0")); err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +42,7 @@ func TestUpgradeRepairsTheImportOfARelease(t *testing.T) {
 			Binary: released, Flags: []string{"--import"}, Settings: []string{"log.dirs=" + withoutMetadataLog(t), "log.retention.hours=-1"},
 		})
 		b.Start()
-		create(t, client(t, b.Addr), "own", 1)
+		e2ekit.Create(t, e2ekit.Client(t, b.Addr), "own", 1)
 		b.Stop()
 		b.SetBinary(proc.Binary(t))
 		b.Start()

@@ -1,11 +1,7 @@
 package process
 
 import (
-	"archive/tar"
-	"compress/gzip"
-	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -25,10 +22,10 @@ const kafkaLogs = "../../../storage/testdata/kafka-4.4-logdir.tgz"
 // allowed the import.
 func TestImportServesWhatKafkaWrote(t *testing.T) {
 	testkit.SlowParallel(t)
-	logs := unpack(t, kafkaLogs)
+	logs := e2ekit.Unpack(t, kafkaLogs)
 	before := tree(t, logs)
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}})
-	requireText(t, b.ExpectStartFailure(), logs, "--import", "plain")
+	e2ekit.RequireText(t, b.ExpectStartFailure(), logs, "--import", "plain")
 	requireSame(t, "by a refused start", before, tree(t, logs))
 	if m, _ := os.ReadFile(filepath.Join(logs, ".kafka_cleanshutdown")); len(m) == 0 {
 		t.Error("a refused start has removed Kafka's marker of a clean stop")
@@ -37,15 +34,15 @@ func TestImportServesWhatKafkaWrote(t *testing.T) {
 	b = proc.New(t, proc.Options{Data: b.Data, Settings: []string{"log.dirs=" + logs, "log.retention.ms=-1"}, Flags: []string{"--import"}})
 	b.Start()
 	requireImported(t, b.Addr)
-	requireText(t, b.Log(), "MkU3OEVBNTcwNTJENDM2Qg") // Kafka's cluster id
+	e2ekit.RequireText(t, b.Log(), "MkU3OEVBNTcwNTJENDM2Qg") // Kafka's cluster id
 
 	// From here on it is an ordinary log: it accepts records and survives a kill, with or without
 	// the flag.
-	cl := client(t, b.Addr)
+	cl := e2ekit.Client(t, b.Addr)
 	for i, topic := range []string{"plain", "zstd", "trimmed"} {
-		_, end := offsets(t, cl, topic)
-		produce(t, cl, topic, 0, 10, 30)
-		if _, now := offsets(t, cl, topic); now != end+10 {
+		_, end := e2ekit.Offsets(t, cl, topic)
+		e2ekit.Produce(t, cl, topic, 0, 10, 30)
+		if _, now := e2ekit.Offsets(t, cl, topic); now != end+10 {
 			t.Errorf("%s ends at %d after 10 records behind %d", topic, now, end)
 		}
 		if i == 1 {
@@ -62,7 +59,7 @@ func TestImportServesWhatKafkaWrote(t *testing.T) {
 // Each run is killed a little later than the previous one, until one serves clients.
 func TestImportResumesAfterKills(t *testing.T) {
 	testkit.SlowParallel(t)
-	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + unpack(t, kafkaLogs)}, Flags: []string{"--import"}})
+	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + e2ekit.Unpack(t, kafkaLogs)}, Flags: []string{"--import"}})
 	for runTime := 10 * time.Millisecond; ; runTime += runTime / 4 {
 		b.Launch()
 		select {
@@ -81,14 +78,14 @@ func TestImportResumesAfterKills(t *testing.T) {
 
 func requireNewProducerID(t *testing.T, addr string) {
 	t.Helper()
-	if id, _, err := client(t, addr).ProducerID(within(t)); err != nil || id < 1e9 {
+	if id, _, err := e2ekit.Client(t, addr).ProducerID(e2ekit.Within(t)); err != nil || id < 1e9 {
 		t.Errorf("producer id %d may be one of Kafka's: %v", id, err)
 	}
 }
 
 func TestEveryImportMethodRejectsMissingPartitionsAlike(t *testing.T) {
 	testkit.SlowParallel(t)
-	logs := unpack(t, kafkaLogs)
+	logs := e2ekit.Unpack(t, kafkaLogs)
 	if err := os.RemoveAll(filepath.Join(logs, "plain-0")); err != nil {
 		t.Fatal(err)
 	}
@@ -105,13 +102,13 @@ func TestEveryImportMethodRejectsMissingPartitionsAlike(t *testing.T) {
 			t.Errorf("%v: %v: %s", args, err, out)
 		}
 	}
-	requireText(t, proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}, Flags: []string{"--import"}}).ExpectStartFailure(), loss)
+	e2ekit.RequireText(t, proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}, Flags: []string{"--import"}}).ExpectStartFailure(), loss)
 	if out, err := kctl("storage", "import", "--accept-loss", logs); err != nil || !strings.Contains(out, "--import --accept-loss") {
 		t.Fatalf("%v: %s", err, out)
 	}
 	b := proc.New(t, proc.Options{Data: data, Flags: []string{"--import", "--accept-loss"}})
 	b.Start()
-	requireText(t, b.Log(), "accepted loss: "+loss)
+	e2ekit.RequireText(t, b.Log(), "accepted loss: "+loss)
 	requireTransactions(t, b.Addr)
 }
 
@@ -121,7 +118,7 @@ func requireImported(t *testing.T, addr string) {
 	for topic, want := range map[string][2]int{
 		"plain": {0, 3000}, "lz4": {0, 200}, "zstd": {0, 200}, "gzip": {0, 200}, "snappy": {0, 200}, "stamped": {0, 50}, "trimmed": {60, 100},
 	} {
-		records := read(t, addr, topic)
+		records := e2ekit.Read(t, addr, topic)
 		start, end := want[0], want[1]
 		if len(records) < end-start {
 			t.Errorf("%s: %d records, want %d", topic, len(records), end-start)
@@ -138,7 +135,7 @@ func requireImported(t *testing.T, addr string) {
 		}
 	}
 	keys := map[string]bool{}
-	for _, r := range read(t, addr, "compacted") {
+	for _, r := range e2ekit.Read(t, addr, "compacted") {
 		keys[string(r.Key)] = true
 	}
 	if len(keys) == 0 {
@@ -151,7 +148,7 @@ func requireImported(t *testing.T, addr string) {
 // were aborted.
 func requireTransactions(t *testing.T, addr string) {
 	t.Helper()
-	cl := client(t, addr, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(),
+	cl := e2ekit.Client(t, addr, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"txn": {0: kgo.NewOffset().AtStart()}}))
 	defer cl.Close()
 	got := valuesUpTo(t, cl, 36)
@@ -167,7 +164,7 @@ func requireTransactions(t *testing.T, addr string) {
 		t.Errorf("read committed: %q, want %q", got, want)
 	}
 	all := 0
-	for _, r := range read(t, addr, "txn", kgo.KeepControlRecords()) {
+	for _, r := range e2ekit.Read(t, addr, "txn", kgo.KeepControlRecords()) {
 		if !r.Attrs.IsControl() {
 			all++
 		}
@@ -177,47 +174,11 @@ func requireTransactions(t *testing.T, addr string) {
 	}
 }
 
-// unpack extracts a tar file into a directory of the test.
-func unpack(t *testing.T, path string) string {
-	t.Helper()
-	f, err := os.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = f.Close() }()
-	z, err := gzip.NewReader(f)
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := filepath.Join(t.TempDir(), "kafka-logs")
-	for r := tar.NewReader(z); ; {
-		h, err := r.Next()
-		if errors.Is(err, io.EOF) {
-			return dir
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		to := filepath.Join(dir, filepath.Clean("/"+h.Name))
-		if h.Typeflag == tar.TypeDir {
-			err = os.MkdirAll(to, 0o755)
-		} else {
-			var content []byte
-			if content, err = io.ReadAll(r); err == nil {
-				err = os.WriteFile(to, content, 0o644)
-			}
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
 // valuesUpTo reads what cl consumes up to offset end, and leaves markers out.
 func valuesUpTo(t *testing.T, cl *kgo.Client, end int64) (values []string) {
 	t.Helper()
 	for next := int64(0); next < end; {
-		fetches := cl.PollFetches(within(t))
+		fetches := cl.PollFetches(e2ekit.Within(t))
 		if err := fetches.Err(); err != nil {
 			t.Fatal(err)
 		}

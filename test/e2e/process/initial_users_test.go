@@ -18,6 +18,7 @@ import (
 
 	"github.com/karstlog/karst/internal/security/firstusers"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -61,8 +62,8 @@ func TestInitialUsersAreCreatedOnceAtBootstrap(t *testing.T) {
 		t.Helper()
 		testkit.Eventually(t, "the file is taken over", func() bool { return firstUsersTaken(b) })
 		for _, user := range []string{"root", "ann"} {
-			cl := client(t, b.Addr, account(user))
-			testkit.Eventually(t, user+" logs in", func() bool { return cl.Ping(within(t)) == nil })
+			cl := e2ekit.Client(t, b.Addr, account(user))
+			testkit.Eventually(t, user+" logs in", func() bool { return cl.Ping(e2ekit.Within(t)) == nil })
 		}
 		if strings.Contains(b.Log(), "-secret") {
 			t.Error("a password is in the log")
@@ -72,8 +73,8 @@ func TestInitialUsersAreCreatedOnceAtBootstrap(t *testing.T) {
 		admits(b)
 	}
 	b := c.Broker(2)
-	create(t, client(t, b.Addr, account("root")), "t", 1)
-	_, err := kadm.NewClient(client(t, b.Addr, account("ann"))).CreateTopic(within(t), 1, 1, nil, "u")
+	e2ekit.Create(t, e2ekit.Client(t, b.Addr, account("root")), "t", 1)
+	_, err := kadm.NewClient(e2ekit.Client(t, b.Addr, account("ann"))).CreateTopic(e2ekit.Within(t), 1, 1, nil, "u")
 	if !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		t.Errorf("a user of the file creates a topic: %v", err)
 	}
@@ -90,7 +91,7 @@ func TestInitialUsersAreCreatedOnceAtBootstrap(t *testing.T) {
 
 // securedKafka returns a log directory of Apache Kafka 4.4. The tests of internal/node/kafkaimport/kraft list its contents.
 func securedKafka(t *testing.T) string {
-	logs := unpack(t, "../../../internal/node/kafkaimport/kraft/testdata/logdir.tgz")
+	logs := e2ekit.Unpack(t, "../../../internal/node/kafkaimport/kraft/testdata/logdir.tgz")
 	if err := os.CopyFS(filepath.Join(logs, "__cluster_metadata-0"), os.DirFS("../../../internal/node/kafkaimport/kraft/testdata/metadata")); err != nil {
 		t.Fatal(err)
 	}
@@ -122,15 +123,15 @@ func TestImportAdoptsKafkaMetadata(t *testing.T) {
 			requireKafkaMetadata(t, b.Addr)
 
 			// The import happens once: a restart with the flag does not bring back a deleted user.
-			admin := kadm.NewClient(client(t, b.Addr, account("admin")))
-			r, err := admin.AlterUserSCRAMs(within(t), []kadm.DeleteSCRAM{{User: "bob", Mechanism: kadm.ScramSha512}}, nil)
+			admin := kadm.NewClient(e2ekit.Client(t, b.Addr, account("admin")))
+			r, err := admin.AlterUserSCRAMs(e2ekit.Within(t), []kadm.DeleteSCRAM{{User: "bob", Mechanism: kadm.ScramSha512}}, nil)
 			if err != nil || r.Error() != nil {
 				t.Fatal(r, err)
 			}
 			b.Kill()
 			b.Start()
 			requireKafkaMetadata(t, b.Addr)
-			if err := client(t, b.Addr, account("bob")).Ping(within(t)); !errors.Is(err, kerr.SaslAuthenticationFailed) {
+			if err := e2ekit.Client(t, b.Addr, account("bob")).Ping(e2ekit.Within(t)); !errors.Is(err, kerr.SaslAuthenticationFailed) {
 				t.Errorf("the deleted user logs in: %v", err)
 			}
 		})
@@ -139,12 +140,12 @@ func TestImportAdoptsKafkaMetadata(t *testing.T) {
 
 func requireKafkaMetadata(t *testing.T, addr string) {
 	t.Helper()
-	alice, admin := client(t, addr, account("alice")), client(t, addr, account("admin"))
-	produce(t, alice, "orders", 0, 1, 20)
-	if err := alice.ProduceSync(within(t), &kgo.Record{Topic: "_schemas"}).FirstErr(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
+	alice, admin := e2ekit.Client(t, addr, account("alice")), e2ekit.Client(t, addr, account("admin"))
+	e2ekit.Produce(t, alice, "orders", 0, 1, 20)
+	if err := alice.ProduceSync(e2ekit.Within(t), &kgo.Record{Topic: "_schemas"}).FirstErr(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		t.Errorf("alice writes outside her prefix: %v", err)
 	}
-	if quotas, err := kadm.NewClient(admin).DescribeClientQuotas(within(t), false, nil); err != nil || len(quotas) != 3 {
+	if quotas, err := kadm.NewClient(admin).DescribeClientQuotas(e2ekit.Within(t), false, nil); err != nil || len(quotas) != 3 {
 		t.Errorf("quotas %v, %v", quotas, err)
 	}
 	for want, resource := range map[string]kmsg.DescribeConfigsRequestResource{
@@ -152,7 +153,7 @@ func requireKafkaMetadata(t *testing.T, addr string) {
 		"2000000": {ResourceType: 2, ResourceName: "orders", ConfigNames: []string{"max.message.bytes"}},
 		"50000":   {ResourceType: 32, ResourceName: "billing", ConfigNames: []string{"consumer.session.timeout.ms"}},
 	} {
-		r, err := (&kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{resource}}).RequestWith(within(t), admin)
+		r, err := (&kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{resource}}).RequestWith(e2ekit.Within(t), admin)
 		if err != nil || *r.Resources[0].Configs[0].Value != want {
 			t.Errorf("%s of %s is not %s: %v", resource.ConfigNames, resource.ResourceName, want, err)
 		}
@@ -167,12 +168,12 @@ func TestImportOfCorruptMetadataFailsOnlyWithAnAuthorizer(t *testing.T) {
 		t.Fatal(err)
 	}
 	o := proc.Options{Data: t.TempDir(), Settings: append([]string{"log.dirs=" + logs}, scramAndACLs...), Flags: []string{"--import"}}
-	requireText(t, proc.New(t, o).ExpectStartFailure(), snapshot, "incomplete")
+	e2ekit.RequireText(t, proc.New(t, o).ExpectStartFailure(), snapshot, "incomplete")
 	o.Settings = o.Settings[:1]
 	b := proc.New(t, o)
 	b.Start()
-	requireText(t, b.Log(), "unusable", "are not imported")
-	produce(t, client(t, b.Addr), "orders", 0, 1, 20)
+	e2ekit.RequireText(t, b.Log(), "unusable", "are not imported")
+	e2ekit.Produce(t, e2ekit.Client(t, b.Addr), "orders", 0, 1, 20)
 }
 
 func TestImportAfterLostMetadataIgnoresKafkasOutdatedLog(t *testing.T) {
@@ -181,7 +182,7 @@ func TestImportAfterLostMetadataIgnoresKafkasOutdatedLog(t *testing.T) {
 	for _, want := range []int{3, 0} {
 		b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}, Flags: []string{"--import"}})
 		b.Start()
-		if users, err := kadm.NewClient(client(t, b.Addr)).DescribeUserSCRAMs(within(t)); err != nil || len(users) != want {
+		if users, err := kadm.NewClient(e2ekit.Client(t, b.Addr)).DescribeUserSCRAMs(e2ekit.Within(t)); err != nil || len(users) != want {
 			t.Errorf("%d users, want %d: %v", len(users), want, err)
 		}
 		b.Stop()
@@ -204,20 +205,20 @@ func TestACLsForAnExternalSchemaRegistry(t *testing.T) {
 		kadm.NewACLs().Groups("schema-registry").Operations(kadm.OpRead),
 	} {
 		builder.Allow("User:registry").ResourcePatternType(kadm.ACLPatternLiteral)
-		if _, err := kadm.NewClient(client(t, b.Addr, account("root"))).CreateACLs(within(t), builder); err != nil {
+		if _, err := kadm.NewClient(e2ekit.Client(t, b.Addr, account("root"))).CreateACLs(e2ekit.Within(t), builder); err != nil {
 			t.Fatal(err)
 		}
 	}
-	registry := client(t, b.Addr, account("registry"))
-	create(t, registry, "_schemas", 1, "cleanup.policy", "compact")
-	if r, err := kadm.NewClient(registry).DescribeTopicConfigs(within(t), "_schemas"); err != nil || r[0].Err != nil {
+	registry := e2ekit.Client(t, b.Addr, account("registry"))
+	e2ekit.Create(t, registry, "_schemas", 1, "cleanup.policy", "compact")
+	if r, err := kadm.NewClient(registry).DescribeTopicConfigs(e2ekit.Within(t), "_schemas"); err != nil || r[0].Err != nil {
 		t.Fatal(r, err)
 	}
-	if err := registry.ProduceSync(within(t), &kgo.Record{Topic: "_schemas", Key: []byte("orders-value")}).FirstErr(); err != nil {
+	if err := registry.ProduceSync(e2ekit.Within(t), &kgo.Record{Topic: "_schemas", Key: []byte("orders-value")}).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	member := client(t, b.Addr, account("registry"), kgo.ConsumerGroup("schema-registry"), kgo.ConsumeTopics("_schemas"))
-	if fetches := member.PollFetches(within(t)); fetches.NumRecords() != 1 {
+	member := e2ekit.Client(t, b.Addr, account("registry"), kgo.ConsumerGroup("schema-registry"), kgo.ConsumeTopics("_schemas"))
+	if fetches := member.PollFetches(e2ekit.Within(t)); fetches.NumRecords() != 1 {
 		t.Errorf("read %d records: %v", fetches.NumRecords(), fetches.Err())
 	}
 }
@@ -227,7 +228,7 @@ func TestKafkaAdminVariablesCreateNoUser(t *testing.T) {
 	t.Parallel()
 	b := proc.New(t, proc.Options{Env: []string{"KAFKA_ADMIN_USER=a", "KAFKA_ADMIN_PASSWORD=b", "KAFKA_CLIENT_USERS=c"}})
 	b.Start()
-	if users, err := kadm.NewClient(client(t, b.Addr)).DescribeUserSCRAMs(within(t)); err != nil || len(users) > 0 {
+	if users, err := kadm.NewClient(e2ekit.Client(t, b.Addr)).DescribeUserSCRAMs(e2ekit.Within(t)); err != nil || len(users) > 0 {
 		t.Errorf("users %v, %v", users, err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -20,7 +21,7 @@ func TestEmptyBrokerAtADeadBrokersAddressNeedsAnID(t *testing.T) {
 	b := c.Broker(3)
 	empty := func(flags ...string) {
 		b.Kill()
-		noError(t, os.RemoveAll(b.Data))
+		e2ekit.NoError(t, os.RemoveAll(b.Data))
 		b.SetFlags(append(flags, "--join", c.GossipSeeds())...)
 	}
 	empty()
@@ -29,7 +30,7 @@ func TestEmptyBrokerAtADeadBrokersAddressNeedsAnID(t *testing.T) {
 	if b.Running() {
 		t.Fatalf("it has joined:\n%s", c.MustKctl("cluster", "members"))
 	}
-	requireText(t, b.Log(), "set node.id=3 to replace that broker")
+	e2ekit.RequireText(t, b.Log(), "set node.id=3 to replace that broker")
 
 	b.AddSettings("node.id=3") // on the directory that the failed startup has left
 	b.Start()
@@ -38,7 +39,7 @@ func TestEmptyBrokerAtADeadBrokersAddressNeedsAnID(t *testing.T) {
 	b.AddSettings("node.id=7")
 	empty()
 	b.Start()
-	awaitKctl(t, c, "broker 7 now uses the same address", "doctor", "--only", "broker-down", "-o", "json")
+	proc.AwaitKctl(t, c, "broker 7 now uses the same address", "doctor", "--only", "broker-down", "-o", "json")
 	c.Add(0).Start() // at an address of its own, a broker still needs no id
 }
 
@@ -58,12 +59,12 @@ func TestABrokerWithoutMetadataKeepsTheIdentityOfItsLogs(t *testing.T) {
 	// A failed startup must store nothing that prevents a correct one from working.
 	b := c.Broker(2)
 	b.SetFlags()
-	requireText(t, b.ExpectStartFailure("--id", "4", "--bootstrap"), "belongs to broker 2, but this broker was started with --id 4")
-	requireText(t, b.ExpectStartFailure("--join", other.GossipSeeds()), "correct --join")
+	e2ekit.RequireText(t, b.ExpectStartFailure("--id", "4", "--bootstrap"), "belongs to broker 2, but this broker was started with --id 4")
+	e2ekit.RequireText(t, b.ExpectStartFailure("--join", other.GossipSeeds()), "correct --join")
 	other.Broker(1).Stop()
 	survivor.Start() // only now, or its gossip could reach the broker before the other cluster's
 	b.SetFlags("--join", c.GossipSeeds())
-	requireText(t, b.ExpectStartFailure("--id", "4"), "belongs to broker 2, but this broker was started with --id 4")
+	e2ekit.RequireText(t, b.ExpectStartFailure("--id", "4"), "belongs to broker 2, but this broker was started with --id 4")
 	c.Start()
 	c.AwaitHealth()
 	if read := c.MustKctl("consume", "t", "-s", "start", "--exit"); strings.Count(read, "kept") != 3 {
@@ -77,13 +78,13 @@ func TestBootstrappingBrokersUseTheIDsOfFormattedLogDirectories(t *testing.T) {
 	for i, b := range c.Brokers {
 		dir := t.TempDir()
 		meta := fmt.Appendf(nil, "version=1\nnode.id=%d\ncluster.id=MkU3OEVBNTcwNTJENDM2Qg\n", 11+i)
-		noError(t, os.WriteFile(filepath.Join(dir, "meta.properties"), meta, 0o600))
+		e2ekit.NoError(t, os.WriteFile(filepath.Join(dir, "meta.properties"), meta, 0o600))
 		b.AddSettings("log.dirs=" + dir)
 		b.SetFlags("--bootstrap-expect", "3", "--join", c.GossipSeeds())
 	}
 	c.Start()
 	c.AwaitHealth()
-	requireText(t, c.MustKctl("broker", "describe", "13"), c.Brokers[2].Addr)
+	e2ekit.RequireText(t, c.MustKctl("broker", "describe", "13"), c.Brokers[2].Addr)
 }
 
 func TestStandaloneBrokerWithAnotherIDGetsJoinInstructions(t *testing.T) {
@@ -92,7 +93,7 @@ func TestStandaloneBrokerWithAnotherIDGetsJoinInstructions(t *testing.T) {
 	alone.Start()
 	alone.Stop()
 	b := proc.New(t, proc.Options{Data: alone.Data, Clustered: true})
-	requireText(t, b.ExpectStartFailure("--id", "2", "--bootstrap-expect", "3", "--join", b.Gossip), "--forget-cluster")
+	e2ekit.RequireText(t, b.ExpectStartFailure("--id", "2", "--bootstrap-expect", "3", "--join", b.Gossip), "--forget-cluster")
 }
 
 func TestBrokerThatStartedStandaloneCanJoin(t *testing.T) {
@@ -103,7 +104,7 @@ func TestBrokerThatStartedStandaloneCanJoin(t *testing.T) {
 	logDirs := "log.dirs=" + dir + "/a," + dir + "/b"
 	b := c.Add(2, logDirs)
 	config := filepath.Join(dir, "server.properties")
-	noError(t, os.WriteFile(config, []byte("karst.data="+b.Data+"\n"+logDirs), 0o600))
+	e2ekit.NoError(t, os.WriteFile(config, []byte("karst.data="+b.Data+"\n"+logDirs), 0o600))
 	forget := []string{"cluster", "recover", "--forget-cluster", "--config", config}
 	rejected := func(text string, args ...string) {
 		t.Helper()
@@ -119,7 +120,7 @@ func TestBrokerThatStartedStandaloneCanJoin(t *testing.T) {
 	b.Kill()
 	rejected("--config", "cluster", "recover", "--forget-cluster", "--data", b.Data, "--yes")
 	rejected("--yes", forget...)
-	requireText(t, c.MustKctl(append(forget, "--dry-run")...), "would move aside", "1 topic")
+	e2ekit.RequireText(t, c.MustKctl(append(forget, "--dry-run")...), "would move aside", "1 topic")
 	printedText := c.MustKctl(append(forget, "--yes")...)
 
 	b.SetFlags("--id", "2", "--join", c.GossipSeeds())

@@ -18,6 +18,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/util/vfs"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -25,12 +26,12 @@ func TestIdleBrokerStopsWithinASecond(t *testing.T) {
 	testkit.Slow(t)
 	b := proc.New(t, proc.Options{})
 	b.Start()
-	cl := client(t, b.Addr)
-	create(t, cl, "idle", 50)
-	produce(t, cl, "idle", 0, 10, 10)
+	cl := e2ekit.Client(t, b.Addr)
+	e2ekit.Create(t, cl, "idle", 50)
+	e2ekit.Produce(t, cl, "idle", 0, 10, 10)
 	// A consumer that waits for records must not delay the shutdown.
-	c := client(t, b.Addr, kgo.ConsumeTopics("idle"), kgo.FetchMaxWait(10*time.Second))
-	c.PollFetches(within(t))
+	c := e2ekit.Client(t, b.Addr, kgo.ConsumeTopics("idle"), kgo.FetchMaxWait(10*time.Second))
+	c.PollFetches(e2ekit.Within(t))
 	go c.PollFetches(t.Context())
 
 	took := b.Stop()
@@ -46,7 +47,7 @@ func TestIdleBrokerStopsWithinASecond(t *testing.T) {
 		t.Errorf("an idle broker took %s to stop", took)
 	}
 	b.Start()
-	requireNumbers(t, read(t, b.Addr, "idle"), 10)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "idle"), 10)
 }
 
 func TestPortZeroIsPrinted(t *testing.T) {
@@ -68,8 +69,8 @@ func TestPortZeroIsPrinted(t *testing.T) {
 		return clients.Match(text) && health.Match(text)
 	})
 	addr := string(clients.FindSubmatch(text)[1])
-	cl := client(t, addr)
-	brokers, err := kadm.NewClient(cl).ListBrokers(within(t))
+	cl := e2ekit.Client(t, addr)
+	brokers, err := kadm.NewClient(cl).ListBrokers(e2ekit.Within(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,9 +90,9 @@ func TestPortZeroIsPrinted(t *testing.T) {
 func TestReadyOnlyWhenRecovered(t *testing.T) {
 	b := proc.New(t, proc.Options{})
 	b.Start()
-	cl := client(t, b.Addr)
-	create(t, cl, "ready", 500)
-	produce(t, cl, "ready", 0, 100, 100)
+	cl := e2ekit.Client(t, b.Addr)
+	e2ekit.Create(t, cl, "ready", 500)
+	e2ekit.Produce(t, cl, "ready", 0, 100, 100)
 	b.Kill()
 
 	b.Launch()
@@ -102,7 +103,7 @@ func TestReadyOnlyWhenRecovered(t *testing.T) {
 			waited, reasons = waited+1, reasons+body
 		}
 		if status == 200 {
-			requireNumbers(t, read(t, b.Addr, "ready"), 100)
+			e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "ready"), 100)
 		}
 		return status == 200
 	})
@@ -110,7 +111,7 @@ func TestReadyOnlyWhenRecovered(t *testing.T) {
 	if waited == 0 {
 		t.Error("/readyz never answered 503 during the recovery of 500 partitions")
 	}
-	requireText(t, reasons, `"ready":false`, "recovering partitions")
+	e2ekit.RequireText(t, reasons, `"ready":false`, "recovering partitions")
 }
 
 func TestSecondProcessOnTheSameDataIsRejected(t *testing.T) {
@@ -121,18 +122,18 @@ func TestSecondProcessOnTheSameDataIsRejected(t *testing.T) {
 
 	second := proc.New(t, proc.Options{Data: b.Data})
 	printedText := second.ExpectStartFailure()
-	requireText(t, printedText, b.Data, "another process")
+	e2ekit.RequireText(t, printedText, b.Data, "another process")
 	if lines := strings.Count(strings.TrimSpace(printedText), "\n"); lines > 3 {
 		t.Errorf("the refusal takes %d lines:\n%s", lines+1, printedText)
 	}
 	// Another metadata directory, but log directories that the first one has.
 	third := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + filepath.Join(b.Data, "log")}})
-	requireText(t, third.ExpectStartFailure(), filepath.Join(b.Data, "log"))
+	e2ekit.RequireText(t, third.ExpectStartFailure(), filepath.Join(b.Data, "log"))
 
-	requireNumbers(t, read(t, b.Addr, "first"), 5)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "first"), 5)
 	b.Kill()
 	b.Start() // the lock was released with the process
-	requireNumbers(t, read(t, b.Addr, "first"), 5)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "first"), 5)
 }
 
 // A killed process holds the lock on its data directory until the kernel has finished with it. A
@@ -156,9 +157,9 @@ func TestStartupWaitsForAnExitingProcess(t *testing.T) {
 
 func produceTopic(t *testing.T, addr, topic string, n uint64) {
 	t.Helper()
-	cl := client(t, addr)
-	create(t, cl, topic, 1)
-	produce(t, cl, topic, 0, n, 20)
+	cl := e2ekit.Client(t, addr)
+	e2ekit.Create(t, cl, topic, 1)
+	e2ekit.Produce(t, cl, topic, 0, n, 20)
 }
 
 // The disk of a known log directory is not mounted, so the path is an empty directory.
@@ -178,7 +179,7 @@ func TestKnownDirectoryThatIsEmptyIsNotTreatedAsNew(t *testing.T) {
 			}
 		}
 		printedText := b.ExpectStartFailure()
-		requireText(t, printedText, logs)
+		e2ekit.RequireText(t, printedText, logs)
 		t.Logf("with %s: %s", replacement, bytes.TrimSpace([]byte(printedText)))
 		if _, err := os.Stat(filepath.Join(logs, "meta.properties")); err == nil {
 			t.Errorf("%s has been taken for a new log directory", replacement)
@@ -191,7 +192,7 @@ func TestKnownDirectoryThatIsEmptyIsNotTreatedAsNew(t *testing.T) {
 		}
 	}
 	b.Start()
-	requireNumbers(t, read(t, b.Addr, "kept"), 20)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "kept"), 20)
 }
 
 // One of two directories comes up empty: its partitions are offline, the others are served.
@@ -200,11 +201,11 @@ func TestOtherDirectoriesServeWithoutTheEmptyOne(t *testing.T) {
 	one, two := filepath.Join(data, "one"), filepath.Join(data, "two")
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + one + "," + two}})
 	b.Start()
-	cl := client(t, b.Addr)
+	cl := e2ekit.Client(t, b.Addr)
 	for i := range 4 {
 		topic := fmt.Sprintf("t%d", i)
-		create(t, cl, topic, 1)
-		produce(t, cl, topic, 0, 10, 20)
+		e2ekit.Create(t, cl, topic, 1)
+		e2ekit.Produce(t, cl, topic, 0, 10, 20)
 	}
 	cl.Close()
 	b.Stop()
@@ -226,7 +227,7 @@ func TestOtherDirectoriesServeWithoutTheEmptyOne(t *testing.T) {
 			continue
 		}
 		served++
-		requireNumbers(t, read(t, b.Addr, topic), 10)
+		e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, topic), 10)
 	}
 	if lost == 0 || served == 0 {
 		t.Fatalf("%d partitions in the missing directory, %d in the other: the test shows nothing", lost, served)
@@ -246,7 +247,7 @@ func TestOtherDirectoriesServeWithoutTheEmptyOne(t *testing.T) {
 	}
 	b.Start()
 	for i := range 4 {
-		requireNumbers(t, read(t, b.Addr, fmt.Sprintf("t%d", i)), 10)
+		e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, fmt.Sprintf("t%d", i)), 10)
 	}
 }
 
@@ -254,9 +255,9 @@ func TestOtherDirectoriesServeWithoutTheEmptyOne(t *testing.T) {
 func TestStaleCleanShutdownMarkerDoesNotSkipRecovery(t *testing.T) {
 	b := proc.New(t, proc.Options{Settings: []string{"karst.durability=cache", "karst.flush.interval.ms=3600000"}})
 	b.Start()
-	cl := client(t, b.Addr)
-	create(t, cl, "marked", 1)
-	produce(t, cl, "marked", 0, 10, 50)
+	cl := e2ekit.Client(t, b.Addr)
+	e2ekit.Create(t, cl, "marked", 1)
+	e2ekit.Produce(t, cl, "marked", 0, 10, 50)
 	b.Stop()
 	logs := filepath.Join(b.Data, "log")
 	markers := map[string][]byte{}
@@ -274,7 +275,7 @@ func TestStaleCleanShutdownMarkerDoesNotSkipRecovery(t *testing.T) {
 			t.Errorf("%s is there while the broker runs", name)
 		}
 	}
-	produce(t, cl, "marked", 10, 20, 50)
+	e2ekit.Produce(t, cl, "marked", 10, 20, 50)
 	b.Kill()
 	for name, text := range markers { // as if the removal had not reached the disk
 		if err := os.WriteFile(filepath.Join(logs, name), text, 0o644); err != nil {
@@ -283,8 +284,8 @@ func TestStaleCleanShutdownMarkerDoesNotSkipRecovery(t *testing.T) {
 	}
 	tearTail(t, filepath.Join(logs, "marked-0", "00000000000000000000.log"))
 	b.Start()
-	requireNumbers(t, read(t, b.Addr, "marked"), 20)
-	requireText(t, b.Log(), "clean shutdown marker is invalid")
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "marked"), 20)
+	e2ekit.RequireText(t, b.Log(), "clean shutdown marker is invalid")
 
 	// The broker is killed right after startup, before anything was written, and must run recovery
 	// again when it restarts.
@@ -293,9 +294,9 @@ func TestStaleCleanShutdownMarkerDoesNotSkipRecovery(t *testing.T) {
 	b.Kill()
 	tearTail(t, filepath.Join(logs, "marked-0", "00000000000000000000.log"))
 	b.Start()
-	requireNumbers(t, read(t, b.Addr, "marked"), 20)
-	produce(t, cl, "marked", 20, 30, 50)
-	requireNumbers(t, read(t, b.Addr, "marked"), 30)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "marked"), 20)
+	e2ekit.Produce(t, cl, "marked", 20, 30, 50)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "marked"), 30)
 }
 
 // tearTail appends half a batch, as a crash within a write leaves it.
@@ -306,7 +307,7 @@ func tearTail(t *testing.T, path string) {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	batch := oneRecord(value(999, 200))
+	batch := oneRecord(e2ekit.Value(999, 200))
 	if _, err := f.Write(batch[:len(batch)/2]); err != nil {
 		t.Fatal(err)
 	}
@@ -329,5 +330,5 @@ func TestSecondSignalAbortsASlowShutdown(t *testing.T) {
 		t.Fatal("two signals did not end the broker")
 	}
 	b.Start()
-	requireNumbers(t, read(t, b.Addr, "twice"), 5)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "twice"), 5)
 }

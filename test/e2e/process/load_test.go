@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -26,11 +27,11 @@ func TestMemoryStaysBoundedUnderGreedyClients(t *testing.T) {
 	testkit.Slow(t)
 	b := proc.New(t, proc.Options{Settings: []string{"queued.max.request.bytes=67108864"}})
 	b.Start()
-	cl := client(t, b.Addr)
-	create(t, cl, "wide", 300)
-	create(t, cl, "full", 1)
-	produce(t, cl, "full", 0, 4000, 1000)
-	create(t, cl, "healthy", 1)
+	cl := e2ekit.Client(t, b.Addr)
+	e2ekit.Create(t, cl, "wide", 300)
+	e2ekit.Create(t, cl, "full", 1)
+	e2ekit.Produce(t, cl, "full", 0, 4000, 1000)
+	e2ekit.Create(t, cl, "healthy", 1)
 	before := b.MemoryStat("RssAnon")
 
 	var greedy []*rawConn
@@ -59,7 +60,7 @@ func TestMemoryStaysBoundedUnderGreedyClients(t *testing.T) {
 	wg.Wait()
 	testkit.Eventually(t, "the end of the greedy connections", func() bool { return b.Metric("karst_connections") < 10 })
 	testkit.Eventually(t, "the return of the memory", func() bool {
-		produce(t, cl, "healthy", 0, 500, 5000) // makes the collector run
+		e2ekit.Produce(t, cl, "healthy", 0, 500, 5000) // makes the collector run
 		return b.Metric("karst_protocol_frame_bytes") < 1<<20 && b.Metric("go_memstats_heap_inuse_bytes") < 128<<20
 	})
 }
@@ -107,7 +108,7 @@ func requireService(t *testing.T, b *proc.Broker, others *sync.WaitGroup, step f
 	var took []time.Duration
 	for n := uint64(0); ; n++ {
 		began := time.Now()
-		if err := w.produce("healthy", oneRecord(value(n, 100))); err != nil {
+		if err := w.produce("healthy", oneRecord(e2ekit.Value(n, 100))); err != nil {
 			t.Fatalf("a healthy client's record: %v", err)
 		}
 		got := w.roundTrip(fetchRequest("healthy", int64(n), time.Second, 1<<20)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
@@ -140,12 +141,12 @@ func TestProducerAtFullSpeedStarvesNobody(t *testing.T) {
 		Settings: []string{"log.segment.bytes=16777216", "log.retention.bytes=33554432", "log.retention.check.interval.ms=200", "log.segment.delete.delay.ms=0"},
 	})
 	b.Start()
-	cl := client(t, b.Addr)
-	create(t, cl, "bulk", 1)
-	create(t, cl, "healthy", 1)
+	cl := e2ekit.Client(t, b.Addr)
+	e2ekit.Create(t, cl, "bulk", 1)
+	e2ekit.Create(t, cl, "healthy", 1)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
-	bulk := client(t, b.Addr, kgo.MaxBufferedRecords(2000), kgo.ProducerLinger(0))
+	bulk := e2ekit.Client(t, b.Addr, kgo.MaxBufferedRecords(2000), kgo.ProducerLinger(0))
 	body := make([]byte, 10_000)
 	sent := 0
 	var load sync.WaitGroup
@@ -159,7 +160,7 @@ func TestProducerAtFullSpeedStarvesNobody(t *testing.T) {
 				}
 			})
 		}
-		if err := bulk.Flush(within(t)); err != nil {
+		if err := bulk.Flush(e2ekit.Within(t)); err != nil {
 			t.Error(err)
 		}
 	})
@@ -186,10 +187,10 @@ func TestProducerAtFullSpeedStarvesNobody(t *testing.T) {
 func TestDisconnectedClientsLeakNothing(t *testing.T) {
 	b := proc.New(t, proc.Options{})
 	b.Start()
-	cl := client(t, b.Addr)
-	create(t, cl, "left", 20)
-	produce(t, cl, "left", 0, 1000, 500)
-	read(t, b.Addr, "left")
+	cl := e2ekit.Client(t, b.Addr)
+	e2ekit.Create(t, cl, "left", 20)
+	e2ekit.Produce(t, cl, "left", 0, 1000, 500)
+	e2ekit.Read(t, b.Addr, "left")
 	cl.Close()
 	testkit.Eventually(t, "the end of the first connections", func() bool { return b.Metric("karst_connections") == 0 })
 	settled := func() (int, int) { return int(b.Metric("go_goroutines")), b.OpenFDs() }
@@ -202,9 +203,9 @@ func TestDisconnectedClientsLeakNothing(t *testing.T) {
 			open = append(open, w.Conn)
 			w.leaveInState(i)
 		}
-		busy := client(t, b.Addr, kgo.ConsumeTopics("left"))
-		produce(t, busy, "left", 0, 10, 10)
-		busy.PollFetches(within(t))
+		busy := e2ekit.Client(t, b.Addr, kgo.ConsumeTopics("left"))
+		e2ekit.Produce(t, busy, "left", 0, 10, 10)
+		busy.PollFetches(e2ekit.Within(t))
 		if n, _ := settled(); n < goroutines+100 {
 			t.Fatalf("%d goroutines with 200 connections: they were not there at the same time", n)
 		}
@@ -260,8 +261,8 @@ func TestConnectionsLeaveFileDescriptorsForTheLogs(t *testing.T) {
 	testkit.Slow(t)
 	b := proc.New(t, proc.Options{MaxOpenFiles: 128, Settings: []string{"log.segment.bytes=1048576"}})
 	b.Start()
-	cl := client(t, b.Addr)
-	create(t, cl, "crowd", 100, "karst.durability", "fsync")
+	cl := e2ekit.Client(t, b.Addr)
+	e2ekit.Create(t, cl, "crowd", 100, "karst.durability", "fsync")
 	cl.Close()
 	w := dial(t, b.Addr)
 	w.roundTrip(kmsg.NewPtrApiVersionsRequest())
@@ -273,12 +274,12 @@ func TestConnectionsLeaveFileDescriptorsForTheLogs(t *testing.T) {
 	rejected := func() bool { return b.Metric("karst_connection_rejected_total") > 100 }
 	testkit.Eventually(t, "the refusal of connections", rejected)
 	for n := range uint64(30) {
-		if err := w.produce("crowd", oneRecord(value(n, 100_000))); err != nil {
+		if err := w.produce("crowd", oneRecord(e2ekit.Value(n, 100_000))); err != nil {
 			t.Fatalf("record %d: %v", n, err)
 		}
 	}
 	for p := range int32(100) {
-		req := produceRequest("crowd", oneRecord(value(30, 1000)))
+		req := produceRequest("crowd", oneRecord(e2ekit.Value(30, 1000)))
 		req.Topics[0].Partitions[0].Partition = p
 		if code := w.roundTrip(req).(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode; code != 0 {
 			t.Fatalf("partition %d: %v", p, kerr.ErrorForCode(code))
@@ -289,5 +290,5 @@ func TestConnectionsLeaveFileDescriptorsForTheLogs(t *testing.T) {
 	}
 	b.Kill()
 	b.Start()
-	requireNumbers(t, read(t, b.Addr, "crowd"), 31)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "crowd"), 31)
 }

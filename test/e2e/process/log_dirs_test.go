@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -99,7 +100,7 @@ func TestLogDirsCanBeCordonedButNotAll(t *testing.T) {
 	// A move to a log's own directory cancels a move, so that stays possible.
 	for i, want := range []error{kerr.InvalidReplicaAssignment, nil} {
 		p := dirs[i].Topics[0].Partitions[0].Partition
-		moved, err := kadm.NewClient(client(t, c.Broker(1).Addr)).AlterBrokerReplicaLogDirs(within(t), 1,
+		moved, err := kadm.NewClient(e2ekit.Client(t, c.Broker(1).Addr)).AlterBrokerReplicaLogDirs(e2ekit.Within(t), 1,
 			kadm.AlterReplicaLogDirsReq{relative[1]: {"t": {p: {}}}})
 		if got := moved["t"][p].Err; err != nil || !errors.Is(got, want) {
 			t.Errorf("a move from directory %d: %v, %v; want %v", i, err, got, want)
@@ -118,5 +119,5 @@ func TestLogDirsThatAReleaseHasAllCordonedStillServe(t *testing.T) {
 	c.MustKctl("topic", "create", "t")
 	c.MustKctl("produce", "t", "--gen", "keys=1")
 	findings, _, _ := c.Kctl("doctor", "-o", "json")
-	requireText(t, findings, "cordoned.log.dirs", "decommission")
+	e2ekit.RequireText(t, findings, "cordoned.log.dirs", "decommission")
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -38,7 +39,7 @@ func (s testCluster) killAndAwait(ids ...int) {
 	for _, id := range ids {
 		s.Broker(id).Kill()
 		dead := fmt.Sprintf("(%s): dead", s.Broker(id).Addr)
-		awaitKctl(s.t, s.Cluster, dead, "doctor", "--only", "broker-down", "-o", "json")
+		proc.AwaitKctl(s.t, s.Cluster, dead, "doctor", "--only", "broker-down", "-o", "json")
 	}
 	testkit.Eventually(s.t, "every broker has the same metadata", func() bool {
 		found, status, _ := s.Findings("metadata-lag") // the lost brokers cannot be checked
@@ -53,7 +54,7 @@ func (s testCluster) requireOutput(command string, status int, texts ...string) 
 	if got != status {
 		s.t.Fatalf("kctl %s: status %d, want %d\n%s%s", command, got, status, out, printedText)
 	}
-	requireText(s.t, strings.Join(strings.Fields(out+printedText), " "), texts...)
+	e2ekit.RequireText(s.t, strings.Join(strings.Fields(out+printedText), " "), texts...)
 }
 
 // followAllAdvice follows the advice about the topics' own weaknesses, until the doctor reports no

@@ -18,6 +18,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 )
 
 // loadClient is a client of TestMemoryLimitHolds. It repeats one request.
@@ -94,10 +95,10 @@ type memoryLoad struct {
 }
 
 func newMemoryLoad(t *testing.T, addr, secureAddr string, secure *tls.Config) *memoryLoad {
-	c := &memoryLoad{rawConn: dial(t, addr), addr: addr, secureAddr: secureAddr, tls: secure, cl: client(t, addr), writes: map[string][]byte{}}
-	create(t, c.cl, "bulk", 10, "segment.bytes", "16777216", "retention.bytes", "16777216")
+	c := &memoryLoad{rawConn: dial(t, addr), addr: addr, secureAddr: secureAddr, tls: secure, cl: e2ekit.Client(t, addr), writes: map[string][]byte{}}
+	e2ekit.Create(t, c.cl, "bulk", 10, "segment.bytes", "16777216", "retention.bytes", "16777216")
 	for topic, partitions := range map[string]int32{"healthy": 1, "packed": 1, "large": 10, "wide": 200} {
-		create(t, c.cl, topic, partitions)
+		e2ekit.Create(t, c.cl, topic, partitions)
 	}
 	fill := func(topic string, partitions int, records []byte) {
 		for _, p := range c.roundTrip(produceMany(topic, partitions, records)).(*kmsg.ProduceResponse).Topics[0].Partitions {
@@ -112,7 +113,7 @@ func newMemoryLoad(t *testing.T, addr, secureAddr string, secure *tls.Config) *m
 	}
 	fill("wide", 200, logLines(t, batch.None, 10_000))
 	fill("packed", 1, logLines(t, batch.Zstd, 48<<20))
-	topics, err := kadm.NewClient(c.cl).ListTopics(within(t), "large")
+	topics, err := kadm.NewClient(c.cl).ListTopics(e2ekit.Within(t), "large")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/node/rollbackcheck"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/util/vfs"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -37,7 +38,7 @@ func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 			if noted {
 				older.Run = rollbackcheck.ReadCheckpoint(vfs.OS(), b.Data).Run
 			}
-			noErrors(t, older.Store(vfs.OS(), b.Data), older.Store(vfs.OS(), filepath.Join(b.Data, "log")))
+			e2ekit.NoError(t, older.Store(vfs.OS(), b.Data), older.Store(vfs.OS(), filepath.Join(b.Data, "log")))
 			for range 2 {
 				if !noted {
 					b.Start()
@@ -100,9 +101,9 @@ func TestLongerLogWinsAlthoughItsBrokerStartsLater(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
 	s.createOnBrokers("t", "1,2")
 	p := s.client(kgo.TransactionalID("x"))
-	noErrors(t, p.BeginTransaction(), p.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte("x")}).FirstErr())
+	e2ekit.NoError(t, p.BeginTransaction(), p.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte("x")}).FirstErr())
 	s.killAndAwait(1)
-	noErrors(t, p.EndTransaction(t.Context(), kgo.TryCommit))
+	e2ekit.NoError(t, p.EndTransaction(t.Context(), kgo.TryCommit))
 	s.write("t", "y")
 	testkit.Eventually(t, "the marker is written", func() bool { return len(s.committed("t", 0)) == 4 })
 	s.recoverFromFirst()
@@ -119,7 +120,7 @@ func TestLongerLogWinsAlthoughItsBrokerStartsLater(t *testing.T) {
 func (s testCluster) recoverFromFirst() {
 	for _, b := range s.Brokers[1:] {
 		b.Kill()
-		noErrors(s.t, os.RemoveAll(filepath.Join(b.Data, "raft")), os.Remove(filepath.Join(b.Data, "cluster.json")))
+		e2ekit.NoError(s.t, os.RemoveAll(filepath.Join(b.Data, "raft")), os.Remove(filepath.Join(b.Data, "cluster.json")))
 	}
 	s.MustKctl("cluster", "recover", "--yes", "--data", s.Broker(1).Data)
 	s.Broker(1).Start()

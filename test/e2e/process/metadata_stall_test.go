@@ -11,6 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // A follower's metadata log hangs. The broker reports it and recovers; it exits only at karst.metadata.stall.ms.
@@ -29,11 +31,11 @@ func TestOSStalledMetadataLog(t *testing.T) {
 		return s
 	}
 	s := hang("a")
-	out := awaitKctl(t, c, "metadata-stalled", "doctor", "--only", "metadata-stalled,metadata-lag")
-	requireText(t, out, "metadata-lag", fmt.Sprint("broker ", id))
+	out := proc.AwaitKctl(t, c, "metadata-stalled", "doctor", "--only", "metadata-stalled,metadata-lag")
+	e2ekit.RequireText(t, out, "metadata-lag", fmt.Sprint("broker ", id))
 	b.Await("outlast a second overdue write", func() bool { return b.Metric("karst_quorum_store_failures_total") >= 2 })
 	s.detach()
-	awaitKctl(t, c, "nothing to do", "doctor", "--only", "metadata-stalled,metadata-lag,broker-down")
+	proc.AwaitKctl(t, c, "nothing to do", "doctor", "--only", "metadata-stalled,metadata-lag,broker-down")
 
 	c.MustKctl("config", "set", "broker", "default", "karst.metadata.stall.ms=10000")
 	tracer := hang("b").cmd.Process

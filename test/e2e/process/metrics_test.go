@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -66,9 +67,9 @@ func TestMetricsOfACluster(t *testing.T) {
 	c.Start()
 	c.AwaitHealth()
 	c.MustKctl("kafka-topics", "--create", "--topic", "t", "--replica-assignment", "1,2,3", "--bootstrap-server", c.Broker(1).Addr)
-	cl := client(t, c.Broker(1).Addr, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.UnknownTopicRetries(-1))
+	cl := e2ekit.Client(t, c.Broker(1).Addr, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.UnknownTopicRetries(-1))
 	add := func(partition int32) {
-		if err := cl.ProduceSync(within(t), &kgo.Record{Topic: "t", Partition: partition}).FirstErr(); err != nil {
+		if err := cl.ProduceSync(e2ekit.Within(t), &kgo.Record{Topic: "t", Partition: partition}).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
 	}

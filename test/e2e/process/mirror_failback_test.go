@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -46,8 +47,8 @@ func TestMirrorBackIsRejectedOrFinishes(t *testing.T) {
 	}
 	local.mirror(0, "create", "old", "--from", source.address())
 	local.awaitEqual("old")
-	requireText(t, local.mirror(7, "back", "old"), "no cutover to undo")
-	requireText(t, local.mirror(4, "verify", "old", "--from", local.address()), "but the mirror's source cluster is")
+	e2ekit.RequireText(t, local.mirror(7, "back", "old"), "no cutover to undo")
+	e2ekit.RequireText(t, local.mirror(4, "verify", "old", "--from", local.address()), "but the mirror's source cluster is")
 	frozen := local.launch("cutover", "old", "--freeze", "--topics", "plain,idle,read,open,trimmed")
 	local.mirror(0, "cutover", "old", "--topics", "late")
 	frozen.mustSucceed(t)
@@ -74,28 +75,28 @@ func TestMirrorBackIsRejectedOrFinishes(t *testing.T) {
 		}
 	}
 
-	requireText(t, back(0, "plain", "--dry-run"), "planned")
+	e2ekit.RequireText(t, back(0, "plain", "--dry-run"), "planned")
 	local.write("plain", "e")
-	requireText(t, back(0, "plain"), "equal", "sent 3 records", source.address())
+	e2ekit.RequireText(t, back(0, "plain"), "equal", "sent 3 records", source.address())
 	requireSameRecords(t, source.committed("plain", 0), local.committed("plain", 0), true)
 	local.requireReadOnly("plain")
 	source.awaitWritable("plain", strings.Repeat("large", 100))
-	requireText(t, back(0, "plain"), "already been moved back to the source")
+	e2ekit.RequireText(t, back(0, "plain"), "already been moved back to the source")
 
 	local.MustKctl("topic", "alter", "idle", "-c", "cleanup.policy=compact", "-c", "delete.retention.ms=0")
-	requireText(t, back(0, "idle"), "sent 0 records", "cleanup.policy is delete on the source and compact in this cluster")
+	e2ekit.RequireText(t, back(0, "idle"), "sent 0 records", "cleanup.policy is delete on the source and compact in this cluster")
 	source.awaitWritable("idle", strings.Repeat("large", 100))
 
 	source.write("late", "x")
-	requireText(t, local.mirror(10, "verify", "old", "--topics", "late"), "never copied")
+	e2ekit.RequireText(t, local.mirror(10, "verify", "old", "--topics", "late"), "never copied")
 	local.topic("later", 1)
-	requireText(t, back(4, "late.*"), "nothing was changed", "another producer has written to the source",
+	e2ekit.RequireText(t, back(4, "late.*"), "nothing was changed", "another producer has written to the source",
 		"not part of this mirror: later")
 	source.requireValues("late", "a b x")
 	local.write("late", "e")
 
 	member := local.client(kgo.ConsumerGroup("read"), kgo.ConsumeTopics("read"), kgo.DisableAutoCommit())
-	if err := member.CommitRecords(within(t), member.PollRecords(within(t), 1).Records()...); err != nil {
+	if err := member.CommitRecords(e2ekit.Within(t), member.PollRecords(e2ekit.Within(t), 1).Records()...); err != nil {
 		t.Fatal(err)
 	}
 	timesOut("read", "group read still has active members")
@@ -107,22 +108,22 @@ func TestMirrorBackIsRejectedOrFinishes(t *testing.T) {
 
 	producer := local.client(kgo.TransactionalID("open"), kgo.DefaultProduceTopic("open"))
 	if err := errors.Join(producer.BeginTransaction(),
-		producer.ProduceSync(within(t), kgo.StringRecord("c")).FirstErr()); err != nil {
+		producer.ProduceSync(e2ekit.Within(t), kgo.StringRecord("c")).FirstErr()); err != nil {
 		t.Fatal(err)
 	}
 	timesOut("open", "a transaction is still open")
 	local.requireReadOnly("open")
-	if err := producer.EndTransaction(within(t), kgo.TryCommit); err != nil {
+	if err := producer.EndTransaction(e2ekit.Within(t), kgo.TryCommit); err != nil {
 		t.Fatal(err)
 	}
 	local.requireValues("open", "a b c")
 	back(0, "open", "--cancel")
 	local.awaitWritable("open", "d")
-	requireText(t, back(0, "open"), "up to 1 lower")
+	e2ekit.RequireText(t, back(0, "open"), "up to 1 lower")
 	source.requireValues("open", "a b c d")
 
 	local.MustKctl("topic", "trim", "trimmed", "--before-offset", "3", "--yes")
-	requireText(t, back(0, "trimmed"), "1 offset written since the cutover cannot be sent")
+	e2ekit.RequireText(t, back(0, "trimmed"), "1 offset written since the cutover cannot be sent")
 	source.requireValues("trimmed", "a b d")
 
 	back(0, "failed")
@@ -155,7 +156,7 @@ func TestMirrorFailbackToKarst(t *testing.T) {
 	})
 	home.requireReadOnly("split")
 	home.requireValues("split", "a b stray")
-	requireText(t, home.mirror(10, "verify", "away", "--topics", "split", "--wait", "0s"), "offset 2 ")
+	e2ekit.RequireText(t, home.mirror(10, "verify", "away", "--topics", "split", "--wait", "0s"), "offset 2 ")
 	home.mirror(0, "recover", "away", "--yes")
 	testkit.Eventually(t, "the copy goes on", func() bool {
 		_, _, status := home.Kctl("mirror", "verify", "away")

@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/internal/util/groupoffsets"
 	"github.com/karstlog/karst/protocol/kctlmsg"
 	"github.com/karstlog/karst/test/internal/check"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 	"github.com/karstlog/karst/test/internal/workload"
 )
@@ -79,7 +80,7 @@ func (s testCluster) view() (kctlmsg.Cluster, bool) {
 	defer cl.Close()
 	time.Sleep(20 * time.Millisecond) // spaces the polls
 	for _, b := range cl.SeedBrokers() {
-		c, err := kctlmsg.DescribeCluster.Call(within(s.t), b, kctlmsg.Empty{})
+		c, err := kctlmsg.DescribeCluster.Call(e2ekit.Within(s.t), b, kctlmsg.Empty{})
 		if err == nil && c.RespondingBroker == c.Controller {
 			return c, true
 		}
@@ -90,7 +91,7 @@ func (s testCluster) view() (kctlmsg.Cluster, bool) {
 func (s testCluster) address() string { return strings.Join(s.Bootstrap(), ",") }
 
 func (s testCluster) client(opts ...kgo.Opt) *kgo.Client {
-	return client(s.t, "", append([]kgo.Opt{
+	return e2ekit.Client(s.t, "", append([]kgo.Opt{
 		kgo.SeedBrokers(s.Bootstrap()...), kgo.RequestRetries(3000), kgo.UnknownTopicRetries(-1), kgo.ProducerLinger(0),
 		kgo.FetchMaxWait(100 * time.Millisecond),
 	}, opts...)...)
@@ -119,7 +120,7 @@ func (s testCluster) mirror(status int, args ...string) string {
 // awaitEqual waits until `verify` has compared all that the source holds now. It must never differ.
 func (s testCluster) awaitEqual(name string) {
 	s.t.Helper()
-	requireText(s.t, s.mirror(0, "verify", name, "--wait", "60s", "--timeout", "60s"), "identical in both clusters")
+	e2ekit.RequireText(s.t, s.mirror(0, "verify", name, "--wait", "60s", "--timeout", "60s"), "identical in both clusters")
 }
 
 // mirrorJob is a `kctl mirror` in the background.
@@ -167,7 +168,7 @@ func (s testCluster) write(topic string, values ...string) {
 	cl := s.client(kgo.DefaultProduceTopic(topic))
 	defer cl.Close()
 	for _, v := range values {
-		if err := cl.ProduceSync(within(s.t), kgo.StringRecord(v)).FirstErr(); err != nil {
+		if err := cl.ProduceSync(e2ekit.Within(s.t), kgo.StringRecord(v)).FirstErr(); err != nil {
 			s.t.Fatalf("produce %s to %s: %v", v, topic, err)
 		}
 	}
@@ -181,12 +182,12 @@ func (s testCluster) committed(topic string, partition int32) (records []*kgo.Re
 	defer cl.Close()
 	var end int64
 	testkit.Eventually(s.t, topic+" has an end", func() bool {
-		ends, err := kadm.NewClient(cl).ListEndOffsets(within(s.t), topic)
+		ends, err := kadm.NewClient(cl).ListEndOffsets(e2ekit.Within(s.t), topic)
 		e, ok := ends.Lookup(topic, partition)
 		end = e.Offset
 		return err == nil && ok && e.Err == nil
 	})
-	for ctx, next := within(s.t), int64(0); next < end; {
+	for ctx, next := e2ekit.Within(s.t), int64(0); next < end; {
 		cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
 			next = r.Offset + 1
 			if !r.Attrs.IsControl() {
@@ -240,7 +241,7 @@ func (s testCluster) commitAt(topic string, offset int64) {
 	var offsets kadm.Offsets
 	offsets.AddOffset(topic, 0, offset, -1)
 	testkit.Eventually(s.t, "the offset is committed", func() bool {
-		return admin.CommitAllOffsets(within(s.t), topic, offsets) == nil
+		return admin.CommitAllOffsets(e2ekit.Within(s.t), topic, offsets) == nil
 	})
 }
 
@@ -252,7 +253,7 @@ func (s testCluster) groupOffset(topic string) int64 {
 	var fetched kadm.OffsetResponses
 	testkit.Eventually(s.t, "the coordinator answers", func() bool {
 		var err error
-		fetched, err = groupoffsets.Fetch(within(s.t), admin, topic)
+		fetched, err = groupoffsets.Fetch(e2ekit.Within(s.t), admin, topic)
 		return err == nil && fetched.Error() == nil
 	})
 	if o, ok := fetched.Lookup(topic, 0); ok {
@@ -263,7 +264,7 @@ func (s testCluster) groupOffset(topic string) int64 {
 
 // transactor returns an application that writes transactions to the cluster.
 func (s testCluster) transactor(partitions int32, padding int, topics ...string) *workload.Transactor {
-	l := newLoad(s.t, s.Bootstrap(), padding, kgo.RequestRetries(3000), kgo.UnknownTopicRetries(-1),
+	l := e2ekit.NewLoad(s.t, s.Bootstrap(), padding, kgo.RequestRetries(3000), kgo.UnknownTopicRetries(-1),
 		kgo.TransactionTimeout(time.Minute))
 	return &workload.Transactor{Load: l, Topics: topics, Partitions: partitions}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 	"github.com/karstlog/karst/test/internal/workload"
 )
@@ -46,7 +47,7 @@ func TestMirrorKilledAtRandom(t *testing.T) {
 			v.site.Broker(id).Kill()
 			verifying := local.launch("verify", "old", "--wait", "60s")
 			load.AwaitCommits(3)
-			requireText(t, verifying.mustSucceed(t), "identical in both clusters")
+			e2ekit.RequireText(t, verifying.mustSucceed(t), "identical in both clusters")
 			v.site.awaitAllUp()
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -26,8 +27,8 @@ func TestStandbyOfAReleaseFailsOverAndBack(t *testing.T) {
 	main, standby := startMirrorClusters(t, 1, 3, proc.Options{
 		Binary: released, Settings: []string{"authorizer.class.name=karst", "super.users=User:ANONYMOUS"},
 	})
-	awaitKctl(t, main.Cluster, "\ncluster level 3\n", "cluster", "status")
-	awaitKctl(t, standby.Cluster, "\ncluster level 3\n", "cluster", "status")
+	proc.AwaitKctl(t, main.Cluster, "\ncluster level 3\n", "cluster", "status")
+	proc.AwaitKctl(t, standby.Cluster, "\ncluster level 3\n", "cluster", "status")
 	main.topic("t", 1)
 	for _, user := range []string{"ann", "bob"} {
 		main.MustKctl("acl", "create", "--allow", user, "--op", "read", "--topic", "t")
@@ -81,6 +82,6 @@ func TestMigrationContinuesThroughAnUpgradeAndRollback(t *testing.T) {
 	here.restartAs(current, follows)
 	here.restartAs(released, follows)
 	here.restartAs(current, func() {})
-	requireText(t, here.mirror(0, "cutover", "old", "--freeze", "-o", "jsonl"), `"missing":[]`)
+	e2ekit.RequireText(t, here.mirror(0, "cutover", "old", "--freeze", "-o", "jsonl"), `"missing":[]`)
 	here.requireValues("t", strings.Join(values, " "))
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -53,37 +54,37 @@ func TestOSFullDiskRejectsWritesAndResumes(t *testing.T) {
 		"log.segment.bytes=1048576", "log.segment.delete.delay.ms=100", "log.retention.check.interval.ms=200",
 	}})
 	b.Start()
-	cl := client(t, b.Addr)
-	create(t, cl, "filler", 1)
-	create(t, cl, "load", 1)
-	produce(t, cl, "filler", 0, 1500, 10_000)
-	w := newLoad(t, []string{b.Addr}, 5000, kgo.RetryTimeout(3*time.Minute))
+	cl := e2ekit.Client(t, b.Addr)
+	e2ekit.Create(t, cl, "filler", 1)
+	e2ekit.Create(t, cl, "load", 1)
+	e2ekit.Produce(t, cl, "filler", 0, 1500, 10_000)
+	w := e2ekit.NewLoad(t, []string{b.Addr}, 5000, kgo.RetryTimeout(3*time.Minute))
 	w.Stream("load", 1, 0, kgo.MaxBufferedRecords(100))
-	rejected := func() bool { return produceOnce(t, b.Addr, "filler", value(0, 10)) == kerr.KafkaStorageError }
+	rejected := func() bool { return produceOnce(t, b.Addr, "filler", e2ekit.Value(0, 10)) == kerr.KafkaStorageError }
 	testkit.Eventually(t, "KAFKA_STORAGE_ERROR", rejected)
 	if free := freeBytes(t, disk); free < 1<<20 {
 		t.Errorf("only %d bytes are left when producers are refused", free)
 	}
 	b.Await("log that the reserve is reached", func() bool { return strings.Contains(b.Log(), `"reached":true`) })
 
-	start, end := offsets(t, cl, "filler")
-	if got := read(t, b.Addr, "filler"); int64(len(got)) != end-start {
+	start, end := e2ekit.Offsets(t, cl, "filler")
+	if got := e2ekit.Read(t, b.Addr, "filler"); int64(len(got)) != end-start {
 		t.Errorf("read %d of %d records of a full disk", len(got), end-start)
 	}
-	create(t, cl, "while-full", 1)
+	e2ekit.Create(t, cl, "while-full", 1)
 	if !rejected() {
 		t.Error("records are taken although nothing was deleted")
 	}
 	trim := kadm.Offsets{}
 	trim.AddOffset("filler", 0, 700, -1)
-	if _, err := kadm.NewClient(cl).DeleteRecords(within(t), trim); err != nil {
+	if _, err := kadm.NewClient(cl).DeleteRecords(e2ekit.Within(t), trim); err != nil {
 		t.Fatal(err)
 	}
 	w.AwaitAcks(101)
 
 	testkit.Eventually(t, "KAFKA_STORAGE_ERROR again", rejected)
 	set := []kadm.AlterConfig{{Op: kadm.SetConfig, Name: "retention.bytes", Value: new("1000000")}}
-	if _, err := kadm.NewClient(cl).AlterTopicConfigs(within(t), set, "filler"); err != nil {
+	if _, err := kadm.NewClient(cl).AlterTopicConfigs(e2ekit.Within(t), set, "filler"); err != nil {
 		t.Fatal(err)
 	}
 	w.AwaitAcks(101)
@@ -101,12 +102,12 @@ func TestOSAppendOnAFullDiskLeavesWholeBatches(t *testing.T) {
 	disk := smallDisk(t, "64")
 	b := proc.New(t, proc.Options{Data: filepath.Join(disk, "data"), Settings: []string{"karst.disk.reserve=0", "log.segment.bytes=4194304"}})
 	b.Start()
-	cl := client(t, b.Addr)
-	create(t, cl, "tight", 1)
+	cl := e2ekit.Client(t, b.Addr)
+	e2ekit.Create(t, cl, "tight", 1)
 	w := dial(t, b.Addr)
 	acked, failed := uint64(0), error(nil)
 	for failed == nil && acked < 2000 {
-		if failed = w.produce("tight", oneRecord(value(acked, 100_000))); failed == nil {
+		if failed = w.produce("tight", oneRecord(e2ekit.Value(acked, 100_000))); failed == nil {
 			acked++
 		}
 	}
@@ -114,30 +115,30 @@ func TestOSAppendOnAFullDiskLeavesWholeBatches(t *testing.T) {
 		t.Fatalf("append on a full disk: %v, want KAFKA_STORAGE_ERROR", failed)
 	}
 	t.Logf("%d records until ENOSPC, %d bytes free", acked, freeBytes(t, disk))
-	requireNumbers(t, read(t, b.Addr, "tight"), acked)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "tight"), acked)
 	// Smaller ones may still fit; whatever is acknowledged stays.
 	for range 20 {
-		if w.produce("tight", oneRecord(value(acked, 3000))) == nil {
+		if w.produce("tight", oneRecord(e2ekit.Value(acked, 3000))) == nil {
 			acked++
 		}
 	}
-	requireNumbers(t, read(t, b.Addr, "tight"), acked)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "tight"), acked)
 	b.Kill()
 
 	if err := syscall.Mount("", disk, "", syscall.MS_REMOUNT, "size=96m"); err != nil {
 		t.Fatal(err)
 	}
 	b.Start()
-	records := read(t, b.Addr, "tight")
-	requireNumbers(t, records, acked)
+	records := e2ekit.Read(t, b.Addr, "tight")
+	e2ekit.RequireNumbers(t, records, acked)
 	w = dial(t, b.Addr)
 	for range 10 {
-		if err := w.produce("tight", oneRecord(value(acked, 100_000))); err != nil {
+		if err := w.produce("tight", oneRecord(e2ekit.Value(acked, 100_000))); err != nil {
 			t.Fatalf("with room again: %v", err)
 		}
 		acked++
 	}
-	requireNumbers(t, read(t, b.Addr, "tight"), acked)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "tight"), acked)
 	b.Stop()
 	out, err := exec.Command(proc.Binary(t), "storage", "verify", "--data", b.Data).CombinedOutput()
 	if err != nil {
@@ -151,10 +152,10 @@ func TestOSAppendResumesWhenAFullDiskHasSpaceAgain(t *testing.T) {
 	disk := smallDisk(t, "64")
 	b := proc.New(t, proc.Options{Data: filepath.Join(disk, "data"), Settings: []string{"karst.disk.reserve=0", "log.segment.bytes=4194304"}})
 	b.Start()
-	cl := client(t, b.Addr)
-	create(t, cl, "tight", 1)
+	cl := e2ekit.Client(t, b.Addr)
+	e2ekit.Create(t, cl, "tight", 1)
 	const first = 100
-	produce(t, cl, "tight", 0, first, 1000)
+	e2ekit.Produce(t, cl, "tight", 0, first, 1000)
 	acked := uint64(first)
 	filler := filepath.Join(disk, "filler")
 	if err := fill(filler); err != nil {
@@ -162,7 +163,7 @@ func TestOSAppendResumesWhenAFullDiskHasSpaceAgain(t *testing.T) {
 	}
 	rejected := false
 	for range 300 { // until the log's preallocated space is used up
-		if err := produceOnce(t, b.Addr, "tight", value(acked, 100_000)); err != nil {
+		if err := produceOnce(t, b.Addr, "tight", e2ekit.Value(acked, 100_000)); err != nil {
 			if err != kerr.KafkaStorageError {
 				t.Fatalf("%v, want KAFKA_STORAGE_ERROR", err)
 			}
@@ -177,8 +178,8 @@ func TestOSAppendResumesWhenAFullDiskHasSpaceAgain(t *testing.T) {
 	if err := os.Remove(filler); err != nil {
 		t.Fatal(err)
 	}
-	testkit.Eventually(t, "writing with room again", func() bool { return produceOnce(t, b.Addr, "tight", value(acked, 100_000)) == nil })
-	requireNumbers(t, read(t, b.Addr, "tight"), acked+1)
+	testkit.Eventually(t, "writing with room again", func() bool { return produceOnce(t, b.Addr, "tight", e2ekit.Value(acked, 100_000)) == nil })
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "tight"), acked+1)
 }
 
 // fill writes a file until the disk is full.

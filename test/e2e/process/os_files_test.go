@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -23,18 +24,18 @@ func TestOSManyPartitionsFewDescriptors(t *testing.T) {
 	testkit.NeedsRoot(t)
 	b := proc.New(t, proc.Options{MaxOpenFiles: *fewFiles})
 	b.Start()
-	cl := client(t, b.Addr, kgo.MaxBufferedRecords(2*(*manyPartitions)))
+	cl := e2ekit.Client(t, b.Addr, kgo.MaxBufferedRecords(2*(*manyPartitions)))
 	began := time.Now()
-	create(t, cl, "many", int32(*manyPartitions))
+	e2ekit.Create(t, cl, "many", int32(*manyPartitions))
 	t.Logf("%d partitions with %d files: created in %s", *manyPartitions, *fewFiles, time.Since(began))
 	writeAll := func(after string) {
 		t.Helper()
 		began := time.Now()
 		records := make([]*kgo.Record, *manyPartitions)
 		for p := range records {
-			records[p] = &kgo.Record{Topic: "many", Partition: int32(p), Value: value(uint64(p), 100)}
+			records[p] = &kgo.Record{Topic: "many", Partition: int32(p), Value: e2ekit.Value(uint64(p), 100)}
 		}
-		if err := cl.ProduceSync(within(t), records...).FirstErr(); err != nil {
+		if err := cl.ProduceSync(e2ekit.Within(t), records...).FirstErr(); err != nil {
 			t.Fatalf("after %s: %v", after, err)
 		}
 		t.Logf("after %s: a record for each in %s, %d descriptors", after, time.Since(began), b.OpenFDs())
@@ -59,8 +60,8 @@ func readAll(t *testing.T, addr string, partitions int32, times int) {
 	for p := range partitions {
 		at[p] = kgo.NewOffset().AtStart()
 	}
-	cl := client(t, addr, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"many": at}))
-	ctx := within(t)
+	cl := e2ekit.Client(t, addr, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"many": at}))
+	ctx := e2ekit.Within(t)
 	seen := make([]int, partitions)
 	for left := int(partitions) * times; left > 0; {
 		fetches := cl.PollFetches(ctx)
@@ -68,8 +69,8 @@ func readAll(t *testing.T, addr string, partitions int32, times int) {
 			t.Fatalf("%d records to read: %v", left, err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
-			if number(t, r.Value) != uint64(r.Partition) {
-				t.Fatalf("partition %d has a record of partition %d", r.Partition, number(t, r.Value))
+			if e2ekit.Number(t, r.Value) != uint64(r.Partition) {
+				t.Fatalf("partition %d has a record of partition %d", r.Partition, e2ekit.Number(t, r.Value))
 			}
 			seen[r.Partition]++
 			left--

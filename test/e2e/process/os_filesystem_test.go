@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/util/vfs"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -20,15 +21,15 @@ func TestOSFailedSendfileFallsBackToCopying(t *testing.T) {
 	testkit.NeedsRoot(t)
 	b := proc.New(t, proc.Options{})
 	b.Start()
-	create(t, client(t, b.Addr), "t", 1)
+	e2ekit.Create(t, e2ekit.Client(t, b.Addr), "t", 1)
 	w := dial(t, b.Addr)
 	for n := range uint64(30) {
-		if err := w.produce("t", oneRecord(value(n, 100_000))); err != nil {
+		if err := w.produce("t", oneRecord(e2ekit.Value(n, 100_000))); err != nil {
 			t.Fatal(err)
 		}
 	}
 	attach(t, b, "-e", "trace=sendfile", "-e", "inject=sendfile:error=EINVAL")
-	requireNumbers(t, read(t, b.Addr, "t"), 30)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "t"), 30)
 	if n := strings.Count(b.Log(), "does not support sendfile"); n != 1 {
 		t.Errorf("%d warnings", n)
 	}
@@ -59,20 +60,22 @@ func TestOSTrimFreesAFullDisk(t *testing.T) {
 	disk := smallDisk(t, "32")
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + disk + "/log", "log.segment.delete.delay.ms=3600000"}})
 	b.Start()
-	cl := client(t, b.Addr)
-	create(t, cl, "t", 1)
+	cl := e2ekit.Client(t, b.Addr)
+	e2ekit.Create(t, cl, "t", 1)
 	w := dial(t, b.Addr)
 	for n := range uint64(100) {
-		if err := w.produce("t", oneRecord(value(n, 100_000))); err != nil {
+		if err := w.produce("t", oneRecord(e2ekit.Value(n, 100_000))); err != nil {
 			t.Fatal(err)
 		}
 	}
 	_ = fill(filepath.Join(disk, "filler"))
-	testkit.Eventually(t, "a refusal", func() bool { return produceOnce(t, b.Addr, "t", value(0, 10)) != nil })
+	testkit.Eventually(t, "a refusal", func() bool { return produceOnce(t, b.Addr, "t", e2ekit.Value(0, 10)) != nil })
 	trim := kadm.Offsets{}
 	trim.AddOffset("t", 0, -1, -1)
-	if _, err := kadm.NewClient(cl).DeleteRecords(within(t), trim); err != nil {
+	if _, err := kadm.NewClient(cl).DeleteRecords(e2ekit.Within(t), trim); err != nil {
 		t.Fatal(err)
 	}
-	testkit.Eventually(t, "room", func() bool { return freeBytes(t, disk) > 9<<20 && produceOnce(t, b.Addr, "t", value(0, 10)) == nil })
+	testkit.Eventually(t, "room", func() bool {
+		return freeBytes(t, disk) > 9<<20 && produceOnce(t, b.Addr, "t", e2ekit.Value(0, 10)) == nil
+	})
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -44,18 +45,18 @@ func TestOSFullMetadataDiskStopsNoProducer(t *testing.T) {
 			c.MustKctl("topic", "create", "idle", "--assignments", "0:1,2,3")
 			sound := c.Broker(1).Addr
 			// The client may ask broker 3 for metadata, which knows no new topic.
-			cl := client(t, sound, kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.UnknownTopicRetries(-1))
+			cl := e2ekit.Client(t, sound, kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.UnknownTopicRetries(-1))
 			filler := stallMetadata(t, c, disk)
 
 			out, _, status := c.Kctl("topic", "create", "new", "-p", "6", "-r", "3", "--timeout", "3s", "-b", sound)
 			if status != 6 || !strings.Contains(out, "unconfirmed") {
 				t.Errorf("topic create ends with %d:\n%s", status, out)
 			}
-			produce(t, cl, "busy", 0, 10, 100_000)
-			produce(t, cl, "new", 0, 10, 100_000)
+			e2ekit.Produce(t, cl, "busy", 0, 10, 100_000)
+			e2ekit.Produce(t, cl, "new", 0, 10, 100_000)
 			c.MustKctl("topic", "create", "single", "-p", "6", "-r", "1", "--no-wait", "-b", sound)
 			testkit.Eventually(t, "broker 3 has no part in any ISR", func() bool {
-				resp, err := ops.MetadataOf(within(t), cl.Broker(1), []string{"busy", "idle", "new", "single"})
+				resp, err := ops.MetadataOf(e2ekit.Within(t), cl.Broker(1), []string{"busy", "idle", "new", "single"})
 				return err == nil && !slices.ContainsFunc(resp.Topics, func(topic kmsg.MetadataResponseTopic) bool {
 					return topic.ErrorCode != 0 || slices.ContainsFunc(topic.Partitions,
 						func(p kmsg.MetadataResponseTopicPartition) bool { return slices.Contains(p.ISR, 3) })
@@ -79,7 +80,7 @@ func stallMetadata(t *testing.T, c *proc.Cluster, disk string) string {
 		t.Fatal(err)
 	}
 	defer func() { _ = filler.Close() }()
-	sound := client(t, c.Broker(1).Addr).SeedBrokers()[0]
+	sound := e2ekit.Client(t, c.Broker(1).Addr).SeedBrokers()[0]
 	round := 0
 	testkit.Eventually(t, "broker 3 cannot write the metadata log", func() bool {
 		// A broker that still has its ballast makes room once more.
@@ -99,7 +100,7 @@ func stallMetadata(t *testing.T, c *proc.Cluster, disk string) string {
 			},
 		}
 		req := &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{change}}
-		_, _ = req.RequestWith(within(t), sound) // it may fail while broker 3 is the controller
+		_, _ = req.RequestWith(e2ekit.Within(t), sound) // it may fail while broker 3 is the controller
 		_, body := c.Broker(3).Readyz()
 		return len(ballast) == 0 && strings.Contains(body, "metadata log")
 	})

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -39,7 +40,7 @@ func TestOSStartupOnAFullDiskReportsWhatToFree(t *testing.T) {
 		b.Kill()
 		b.Start()
 	}
-	requireNumbers(t, read(t, b.Addr, "t"), 10)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "t"), 10)
 }
 
 // A full XFS cannot create even an empty file. An inode limit has the same effect, and makes the
@@ -83,9 +84,9 @@ func TestOSCompatImageTakesOverItsVolumeAndDropsRoot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	requireText(t, string(status), "Uid:\t1001\t1001\t1001", "Gid:\t0\t0\t0")
-	produce(t, client(t, b.Addr), "t", 10, 20, 20)
-	requireNumbers(t, read(t, b.Addr, "t"), 20)
+	e2ekit.RequireText(t, string(status), "Uid:\t1001\t1001\t1001", "Gid:\t0\t0\t0")
+	e2ekit.Produce(t, e2ekit.Client(t, b.Addr), "t", 10, 20, 20)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "t"), 20)
 }
 
 // The broker's user can replace its directories with symbolic links. That must not give it access
@@ -107,7 +108,7 @@ func TestOSCompatImageFollowsOnlySymlinksOwnedByRoot(t *testing.T) {
 			t.Errorf("the target of a link of uid %d belongs to uid %d (%v)", owner, st.Uid, err)
 		}
 		if owner != 0 {
-			requireText(t, b.Log(), inner, "is not owned by root")
+			e2ekit.RequireText(t, b.Log(), inner, "is not owned by root")
 		}
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -100,17 +101,17 @@ func TestOSSendfileForLargeSpansAndCopiesForSmall(t *testing.T) {
 	testkit.NeedsRoot(t)
 	b := proc.New(t, proc.Options{})
 	b.Start()
-	cl := client(t, b.Addr)
-	create(t, cl, "span", 1)
+	cl := e2ekit.Client(t, b.Addr)
+	e2ekit.Create(t, cl, "span", 1)
 	w := dial(t, b.Addr)
-	if err := w.produce("span", oneRecord(value(0, 1000))); err != nil { // the segment is there and open
+	if err := w.produce("span", oneRecord(e2ekit.Value(0, 1000))); err != nil { // the segment is there and open
 		t.Fatal(err)
 	}
 
 	const batches, size = 200, 100_000
 	s := attach(t, b, "-e", logIO)
 	for n := range uint64(batches) {
-		if err := w.produce("span", oneRecord(value(n+1, size))); err != nil {
+		if err := w.produce("span", oneRecord(e2ekit.Value(n+1, size))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -140,9 +141,9 @@ func TestOSSendfileForLargeSpansAndCopiesForSmall(t *testing.T) {
 		t.Errorf("%d bytes of %d went through the process", read, got)
 	}
 
-	create(t, cl, "little", 1)
+	e2ekit.Create(t, cl, "little", 1)
 	for n := range uint64(20) {
-		if err := w.produce("little", oneRecord(value(n, 1000))); err != nil {
+		if err := w.produce("little", oneRecord(e2ekit.Value(n, 1000))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -167,7 +168,7 @@ func TestOSSendfileForLargeSpansAndCopiesForSmall(t *testing.T) {
 // in use.
 func failSyncs(t *testing.T, b *proc.Broker, topic string) *strace {
 	paths, err := filepath.Glob(filepath.Join(b.LogDir(), "karst.journal-*"))
-	noErrors(t, err)
+	e2ekit.NoError(t, err)
 	args := []string{"-e", "trace=fdatasync,fsync", "-e", "inject=fdatasync,fsync:error=EIO"}
 	for _, path := range append(paths, filepath.Join(b.LogDir(), topic+"-0", "00000000000000000000.log")) {
 		args = append(args, "-P", path)
@@ -186,20 +187,20 @@ func TestOSFailedSyncTakesTheDirectoryOffline(t *testing.T) {
 func failSyncOfARecord(t *testing.T, size int) {
 	b := proc.New(t, proc.Options{})
 	b.Start()
-	cl := client(t, b.Addr)
-	create(t, cl, "synced", 1)
+	cl := e2ekit.Client(t, b.Addr)
+	e2ekit.Create(t, cl, "synced", 1)
 	w := dial(t, b.Addr)
 	acked := uint64(0)
 	b.AwaitJournal(func() {
-		noErrors(t, w.produce("synced", oneRecord(value(acked, 100))))
+		e2ekit.NoError(t, w.produce("synced", oneRecord(e2ekit.Value(acked, 100))))
 		acked++
 	})
 	logs, s := b.LogDir(), failSyncs(t, b, "synced")
-	if err := w.produce("synced", oneRecord(value(acked, size))); err != kerr.KafkaStorageError {
+	if err := w.produce("synced", oneRecord(e2ekit.Value(acked, size))); err != kerr.KafkaStorageError {
 		t.Fatalf("a record whose sync failed: %v, want KAFKA_STORAGE_ERROR", err)
 	}
 	s.detach() // the disk works again, but is not retried
-	if err := w.produce("synced", oneRecord(value(acked, 100))); err != kerr.KafkaStorageError {
+	if err := w.produce("synced", oneRecord(e2ekit.Value(acked, 100))); err != kerr.KafkaStorageError {
 		t.Errorf("after the failed sync: %v, want KAFKA_STORAGE_ERROR", err)
 	}
 	p := w.roundTrip(fetchRequest("synced", 0, 0, 1<<20)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
@@ -210,8 +211,8 @@ func failSyncOfARecord(t *testing.T, size int) {
 		status, body := b.Readyz()
 		return status == 503 && strings.Contains(body, logs)
 	})
-	requireText(t, b.Log(), logs, "offline", "input/output error")
-	dirs, err := kadm.NewClient(cl).DescribeAllLogDirs(within(t), nil)
+	e2ekit.RequireText(t, b.Log(), logs, "offline", "input/output error")
+	dirs, err := kadm.NewClient(cl).DescribeAllLogDirs(e2ekit.Within(t), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -222,11 +223,11 @@ func failSyncOfARecord(t *testing.T, size int) {
 	})
 	b.Kill()
 	b.Start()
-	records := read(t, b.Addr, "synced")
+	records := e2ekit.Read(t, b.Addr, "synced")
 	if n := uint64(len(records)); n < acked || n > acked+1 {
 		t.Fatalf("%d records after the restart, %d were acknowledged", n, acked)
 	}
-	requireNumbers(t, records, uint64(len(records)))
+	e2ekit.RequireNumbers(t, records, uint64(len(records)))
 	if err := dial(t, b.Addr).produce("synced", oneRecord([]byte("x"))); err != nil {
 		t.Errorf("after the restart: %v", err)
 	}
@@ -238,11 +239,11 @@ func TestOSFailedSyncOfTheMetadataLogEndsTheProcess(t *testing.T) {
 	testkit.NeedsRoot(t)
 	b := proc.New(t, proc.Options{Settings: []string{"karst.metadata.stall.ms=3600000"}})
 	b.Start()
-	cl := client(t, b.Addr)
+	cl := e2ekit.Client(t, b.Addr)
 	for i := range 5 {
-		create(t, cl, fmt.Sprintf("before-%d", i), 1)
+		e2ekit.Create(t, cl, fmt.Sprintf("before-%d", i), 1)
 	}
-	produce(t, cl, "before-0", 0, 10, 10)
+	e2ekit.Produce(t, cl, "before-0", 0, 10, 10)
 	cl.Close()
 	attach(t, b, "-P", filepath.Join(b.Data, "raft", "raft.db"), "-P", filepath.Join(b.Data, "raft", "raft.journal"),
 		"-e", "trace=fdatasync,fsync", "-e", "inject=fdatasync,fsync:error=EIO")
@@ -264,10 +265,10 @@ func TestOSFailedSyncOfTheMetadataLogEndsTheProcess(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("the process goes on although its metadata log cannot be synced")
 	}
-	requireText(t, b.Log(), "input/output error")
+	e2ekit.RequireText(t, b.Log(), "input/output error")
 	b.Start()
 	for i := range 5 {
-		offsets(t, client(t, b.Addr), fmt.Sprintf("before-%d", i))
+		e2ekit.Offsets(t, e2ekit.Client(t, b.Addr), fmt.Sprintf("before-%d", i))
 	}
-	requireNumbers(t, read(t, b.Addr, "before-0"), 10)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "before-0"), 10)
 }

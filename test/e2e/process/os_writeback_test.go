@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -43,25 +44,25 @@ func failWriteBacks(t *testing.T, end syscall.Signal, synced bool, settings ...s
 	t.Cleanup(func() { shell(`umount -l $2`) })
 	b := proc.New(t, proc.Options{Settings: append(settings, "log.dirs="+disk+"/log")})
 	b.Start()
-	cl := client(t, b.Addr)
-	create(t, cl, "wide", partitions)
+	cl := e2ekit.Client(t, b.Addr)
+	e2ekit.Create(t, cl, "wide", partitions)
 	if synced {
-		create(t, cl, "first", 1)
-		b.AwaitJournal(func() { noErrors(t, cl.ProduceSync(within(t), &kgo.Record{Topic: "first"}).FirstErr()) })
+		e2ekit.Create(t, cl, "first", 1)
+		b.AwaitJournal(func() { e2ekit.NoError(t, cl.ProduceSync(e2ekit.Within(t), &kgo.Record{Topic: "first"}).FirstErr()) })
 	}
 	write := func(n uint64) {
 		records := make([]*kgo.Record, partitions)
 		for p := range records {
-			records[p] = &kgo.Record{Topic: "wide", Partition: int32(p), Value: value(n, 100)}
+			records[p] = &kgo.Record{Topic: "wide", Partition: int32(p), Value: e2ekit.Value(n, 100)}
 		}
-		noErrors(t, cl.ProduceSync(within(t), records...).FirstErr())
+		e2ekit.NoError(t, cl.ProduceSync(e2ekit.Within(t), records...).FirstErr())
 	}
 	for n := range uint64(each) {
 		write(n)
 	}
 	b.Signal(syscall.SIGSTOP)
 	segments, err := filepath.Glob(disk + "/log/wide-*/*.log")
-	noErrors(t, err)
+	e2ekit.NoError(t, err)
 	for _, path := range segments {
 		shell(fmt.Sprintf(`fallocate --punch-hole -l 4096 -o %d $1`, 4096*firstBlock(t, path)))
 	}
@@ -70,7 +71,7 @@ func failWriteBacks(t *testing.T, end syscall.Signal, synced bool, settings ...s
 		shell(fmt.Sprintf(`dd if=%s of=%[1]s conv=notrunc`, path))
 	}
 	shell(`! sync -f $2`)
-	noErrors(t, os.Remove(pool+"/filler"))
+	e2ekit.NoError(t, os.Remove(pool+"/filler"))
 	b.Signal(end)
 	if end != syscall.SIGKILL {
 		b.Signal(syscall.SIGCONT)
@@ -80,15 +81,15 @@ func failWriteBacks(t *testing.T, end syscall.Signal, synced bool, settings ...s
 	if !strings.Contains(b.Log(), "had an I/O error") {
 		t.Error("no write-back has failed")
 	}
-	cl = client(t, b.Addr)
+	cl = e2ekit.Client(t, b.Addr)
 	write(each)
 	b.Stop()
 	shell(`umount $2; mount -o loop $1 $2`)
 	b.Start()
-	records := read(t, b.Addr, "wide")
+	records := e2ekit.Read(t, b.Addr, "wide")
 	if synced {
-		requireNumbers(t, records, each+1)
-	} else if len(records) == 0 || number(t, records[len(records)-1].Value) != each {
+		e2ekit.RequireNumbers(t, records, each+1)
+	} else if len(records) == 0 || e2ekit.Number(t, records[len(records)-1].Value) != each {
 		t.Error("the record from after the restart is lost")
 	}
 }
@@ -97,8 +98,8 @@ func failWriteBacks(t *testing.T, end syscall.Signal, synced bool, settings ...s
 func firstBlock(t *testing.T, path string) uint32 {
 	const fibmap = 1
 	f, err := os.Open(path)
-	noErrors(t, err)
+	e2ekit.NoError(t, err)
 	block, err := unix.IoctlGetUint32(int(f.Fd()), fibmap)
-	noErrors(t, err, f.Close())
+	e2ekit.NoError(t, err, f.Close())
 	return block
 }

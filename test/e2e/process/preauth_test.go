@@ -28,6 +28,7 @@ import (
 	"github.com/karstlog/karst/internal/security/certs/certstest"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/util/vfs"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -92,7 +93,7 @@ func TestUnauthenticatedConnectionsOnEveryPortBlockNoClient(t *testing.T) {
 		})
 	}
 	t.Logf("the peak of all was %d MiB above the start", (target.MemoryStat("VmHWM")-resident)>>20)
-	requireText(t, target.Log(), "too many unauthenticated connections")
+	e2ekit.RequireText(t, target.Log(), "too many unauthenticated connections")
 }
 
 // startProtectedCluster starts a cluster with a gossip key and TLS between its brokers. Broker 1
@@ -274,7 +275,7 @@ func TestHTTPConnectionsDoNotExhaustFileDescriptors(t *testing.T) {
 	if n := b.OpenFDs(); n > 200 {
 		t.Errorf("%d descriptors", n)
 	}
-	cl := client(t, b.Addr)
-	create(t, cl, "t", 1)
-	produce(t, cl, "t", 0, 10, 10)
+	cl := e2ekit.Client(t, b.Addr)
+	e2ekit.Create(t, cl, "t", 1)
+	e2ekit.Produce(t, cl, "t", 0, 10, 10)
 }

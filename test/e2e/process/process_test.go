@@ -4,147 +4,22 @@
 package process
 
 import (
-	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
 	"net"
 	"os"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
 func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
-
-// client returns a client that is closed when the test ends. It has a short retry backoff, since
-// the tests stop brokers, and more retries than the default of 20, which would be used up before a
-// busy broker has loaded a coordinator.
-func client(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
-	t.Helper()
-	cl, err := kgo.NewClient(append([]kgo.Opt{
-		kgo.SeedBrokers(addr), kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
-		kgo.RetryTimeout(time.Minute), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(50 * time.Millisecond),
-		kgo.RequestRetries(500),
-	}, opts...)...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(cl.Close)
-	return cl
-}
-
-// within is a context for one step of a test.
-func within(t *testing.T) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-// create makes a topic; configs are pairs of name and value.
-func create(t *testing.T, cl *kgo.Client, topic string, partitions int32, configs ...string) {
-	t.Helper()
-	set := map[string]*string{}
-	for i := 0; i < len(configs); i += 2 {
-		set[configs[i]] = &configs[i+1]
-	}
-	if _, err := kadm.NewClient(cl).CreateTopic(within(t), partitions, 1, set, topic); err != nil {
-		t.Fatalf("create %s: %v", topic, err)
-	}
-}
-
-// value returns the value of record n: the number, size bytes derived from it, and a checksum over
-// both.
-func value(n uint64, size int) []byte {
-	v := binary.BigEndian.AppendUint64(make([]byte, 0, size+12), n)
-	for i := range size {
-		v = append(v, byte(n>>(8*(i%8)))+byte(i))
-	}
-	return binary.BigEndian.AppendUint32(v, crc32.ChecksumIEEE(v))
-}
-
-func number(t *testing.T, v []byte) uint64 {
-	t.Helper()
-	if len(v) < 12 || crc32.ChecksumIEEE(v[:len(v)-4]) != binary.BigEndian.Uint32(v[len(v)-4:]) {
-		t.Fatalf("payload of %d bytes is damaged", len(v))
-	}
-	return binary.BigEndian.Uint64(v)
-}
-
-// produce writes values from..to-1 to partition 0 and waits for them.
-func produce(t *testing.T, cl *kgo.Client, topic string, from, to uint64, size int) {
-	t.Helper()
-	records := make([]*kgo.Record, 0, to-from)
-	for n := from; n < to; n++ {
-		records = append(records, &kgo.Record{Topic: topic, Value: value(n, size)})
-	}
-	if err := cl.ProduceSync(within(t), records...).FirstErr(); err != nil {
-		t.Fatalf("produce to %s: %v", topic, err)
-	}
-}
-
-// read returns the records of a topic's partition 0 from its start to its end, which must be there.
-func read(t *testing.T, addr, topic string, opts ...kgo.Opt) []*kgo.Record {
-	t.Helper()
-	cl := client(t, addr, append([]kgo.Opt{kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}})}, opts...)...)
-	defer cl.Close()
-	start, end := offsets(t, cl, topic)
-	var records []*kgo.Record
-	for next := start; next < end; {
-		fetches := cl.PollFetches(within(t))
-		if err := fetches.Err(); err != nil {
-			t.Fatalf("read %s at %d of %d: %v", topic, next, end, err)
-		}
-		fetches.EachRecord(func(r *kgo.Record) {
-			records = append(records, r)
-			next = r.Offset + 1
-		})
-	}
-	return records
-}
-
-// offsets returns the start and end offsets of a topic's partition 0.
-func offsets(t *testing.T, cl *kgo.Client, topic string) (start, end int64) {
-	t.Helper()
-	adm := kadm.NewClient(cl)
-	starts, err := adm.ListStartOffsets(within(t), topic)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ends, err := adm.ListEndOffsets(within(t), topic)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, _ := starts.Lookup(topic, 0)
-	e, _ := ends.Lookup(topic, 0)
-	if err := errors.Join(s.Err, e.Err); err != nil {
-		t.Fatalf("offsets of %s: %v", topic, err)
-	}
-	return s.Offset, e.Offset
-}
-
-// requireNumbers checks that records hold 0..n-1, each once and in order.
-func requireNumbers(t *testing.T, records []*kgo.Record, n uint64) {
-	t.Helper()
-	if uint64(len(records)) != n {
-		t.Fatalf("%d records, want %d", len(records), n)
-	}
-	for i, r := range records {
-		if got := number(t, r.Value); got != uint64(i) || r.Offset != int64(i) {
-			t.Fatalf("record %d has number %d at offset %d", i, got, r.Offset)
-		}
-	}
-}
 
 // produceOnce sends one record with acks=all and returns the error that this one attempt got.
 func produceOnce(t *testing.T, addr, topic string, v []byte) error {
@@ -256,14 +131,4 @@ func fetchRequest(topic string, from int64, wait time.Duration, maxBytes int32) 
 	rt.Partitions = append(rt.Partitions, rp)
 	req.Topics = append(req.Topics, rt)
 	return req
-}
-
-// requireText checks that a text contains every one of the words.
-func requireText(t *testing.T, text string, words ...string) {
-	t.Helper()
-	for _, w := range words {
-		if !strings.Contains(text, w) {
-			t.Errorf("%q is missing in:\n%s", w, text[max(0, len(text)-3000):])
-		}
-	}
 }

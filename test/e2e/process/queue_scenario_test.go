@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -130,7 +131,7 @@ func (s *queueScenario) begin(down bool) {
 	if policy == "earliest" {
 		s.jobs = earlier
 	} else if !down {
-		requireText(s.t, s.file("said"), fmt.Sprintf("will skip up to %d earlier records", len(earlier)))
+		e2ekit.RequireText(s.t, s.file("said"), fmt.Sprintf("will skip up to %d earlier records", len(earlier)))
 	}
 	s.jobs = append(s.jobs, s.write()...)
 }
@@ -151,7 +152,7 @@ func (s *queueScenario) produce(cl *kgo.Client, lowest int32) (jobs []*kgo.Recor
 			Partition: lowest + s.Int32N(3-lowest), Timestamp: time.Now().Add(-time.Duration(1+s.IntN(9)) * time.Hour),
 		})
 	}
-	s.must(cl.ProduceSync(within(s.t), jobs...).FirstErr())
+	s.must(cl.ProduceSync(e2ekit.Within(s.t), jobs...).FirstErr())
 	return jobs
 }
 
@@ -166,7 +167,7 @@ func (s *queueScenario) transact() {
 	defer cl.Close()
 	s.must(cl.BeginTransaction())
 	jobs, commit := s.produce(cl, 1), s.IntN(2) == 0
-	s.must(cl.EndTransaction(within(s.t), kgo.TransactionEndTry(commit)))
+	s.must(cl.EndTransaction(e2ekit.Within(s.t), kgo.TransactionEndTry(commit)))
 	if commit || !s.committed {
 		s.jobs = append(s.jobs, jobs...)
 	} else {

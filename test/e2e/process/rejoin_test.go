@@ -1,7 +1,6 @@
 package process
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,20 +9,14 @@ import (
 
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
-
-func noErrors(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
 
 func raftServerOf(t *testing.T, b *proc.Broker) string {
 	t.Helper()
 	s, _, err := quorum.ReadServer(filepath.Join(b.Data, "raft"))
-	noErrors(t, err)
+	e2ekit.NoError(t, err)
 	return s.ID
 }
 
@@ -31,8 +24,8 @@ func raftServerOf(t *testing.T, b *proc.Broker) string {
 func copyDisk(t *testing.T, dir string) (restore func()) {
 	t.Helper()
 	saved := t.TempDir()
-	noErrors(t, os.CopyFS(saved, os.DirFS(dir)))
-	return func() { noErrors(t, os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(saved))) }
+	e2ekit.NoError(t, os.CopyFS(saved, os.DirFS(dir)))
+	return func() { e2ekit.NoError(t, os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(saved))) }
 }
 
 func (s testCluster) awaitVoters() {
@@ -49,7 +42,7 @@ func TestBrokerRejoinsWithItsOriginalDisk(t *testing.T) {
 	for _, end := range []func(){func() { b.Stop() }, b.Kill} {
 		b.Stop()
 		restore := copyDisk(t, b.Data)
-		noErrors(t, os.RemoveAll(b.Data))
+		e2ekit.NoError(t, os.RemoveAll(b.Data))
 		b.SetFlags("--id", "3", "--join", s.GossipSeeds())
 		b.Start()
 		end()
@@ -69,8 +62,8 @@ func TestOriginalDiskRejoinsAfterAFailedStartup(t *testing.T) {
 	b := s.Broker(3)
 	b.Stop()
 	restore := copyDisk(t, b.Data)
-	noErrors(t, os.RemoveAll(b.Data))
-	requireText(t, b.ExpectStartFailure("--set", "log.dirs="+os.DevNull), "no usable log directory")
+	e2ekit.NoError(t, os.RemoveAll(b.Data))
+	e2ekit.RequireText(t, b.ExpectStartFailure("--set", "log.dirs="+os.DevNull), "no usable log directory")
 	restore()
 	b.Start()
 	s.awaitVoters()
@@ -84,17 +77,17 @@ func TestOriginalDiskDisplacesNoBrokerAndUndoesNoRemoval(t *testing.T) {
 	server := raftServerOf(t, old)
 	next := s.Add(4)
 	next.Start()
-	requireText(t, old.ExpectStartFailure(), "another process is running as broker 4")
+	e2ekit.RequireText(t, old.ExpectStartFailure(), "another process is running as broker 4")
 	s.AwaitHealth()
 	next.Stop()
 	s.MustKctl("cluster", "remove", "4", "--yes")
-	requireText(t, old.ExpectStartFailure(), "this broker was removed", "keep its partition logs")
+	e2ekit.RequireText(t, old.ExpectStartFailure(), "this broker was removed", "keep its partition logs")
 	if raftServerOf(t, old) != server {
 		t.Error("a refused broker has given up its metadata")
 	}
-	noErrors(t, os.RemoveAll(filepath.Join(old.Data, "raft")))
-	requireText(t, old.ExpectStartFailure(), "this broker was removed")
-	noErrors(t, os.Remove(filepath.Join(old.Data, "cluster.json"))) // as the message instructs
+	e2ekit.NoError(t, os.RemoveAll(filepath.Join(old.Data, "raft")))
+	e2ekit.RequireText(t, old.ExpectStartFailure(), "this broker was removed")
+	e2ekit.NoError(t, os.Remove(filepath.Join(old.Data, "cluster.json"))) // as the message instructs
 	old.Start()
 }
 
@@ -175,7 +168,7 @@ func TestBrokerWithOlderMetadataStaysAVoterIfTheQuorumNeedsIt(t *testing.T) {
 	b.Stop()
 	restore()
 	b.Start()
-	requireText(t, b.Log(), "remains a voter")
+	e2ekit.RequireText(t, b.Log(), "remains a voter")
 	s.createOnBrokers("after", "3,1")
 }
 
@@ -184,14 +177,14 @@ func TestFilesAreDeletedUnderARunningBroker(t *testing.T) {
 	s.createOnBrokers("all", "3,1,2", "min.insync.replicas=2")
 	b := s.Broker(3)
 	dir := filepath.Join(b.Data, "log", "all-0")
-	noErrors(t, os.Rename(dir, filepath.Join(t.TempDir(), "taken")))
+	e2ekit.NoError(t, os.Rename(dir, filepath.Join(t.TempDir(), "taken")))
 	b.Await("copy the partition again", func() bool {
 		out, _, _ := s.Kctl("log", "dump", "--committed", dir)
 		return strings.Count(out, "\n") == 2
 	})
-	noErrors(t, os.RemoveAll(filepath.Join(b.Data, "raft")))
+	e2ekit.NoError(t, os.RemoveAll(filepath.Join(b.Data, "raft")))
 	b.Await("stop", func() bool { return !b.Running() })
-	requireText(t, b.Log(), "is corrupt: it was removed")
+	e2ekit.RequireText(t, b.Log(), "is corrupt: it was removed")
 	b.Start()
 	s.awaitVoters()
 	s.requireWorking(map[string]string{"all": "a b c"})
@@ -201,7 +194,7 @@ func TestOnlyReplicaIsDeletedUnderARunningBroker(t *testing.T) {
 	s := startForBrokerLoss(t, 1)
 	s.createOnBrokers("only", "1", "karst.durability=fsync")
 	b := s.Broker(1)
-	noErrors(t, os.Rename(filepath.Join(b.Data, "log", "only-0"), filepath.Join(t.TempDir(), "taken")))
+	e2ekit.NoError(t, os.Rename(filepath.Join(b.Data, "log", "only-0"), filepath.Join(t.TempDir(), "taken")))
 	for range 2 { // it is still reported after a restart
 		s.AwaitFinding("replicas-offline")
 		s.requireOutput("cluster health", 10, "log-damaged only-0")

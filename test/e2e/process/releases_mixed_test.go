@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -64,7 +65,7 @@ func TestReturningBrokerOfAnOldReleaseJoinsAfterItsUpgrade(t *testing.T) {
 		s.Brokers = upgraded // clients know only these, because broker 3 is down or rejected
 		s.Upgrade()
 		s.write("t", "b")
-		awaitKctl(s.t, s.Cluster, "\ncluster level 6", "cluster", "status")
+		proc.AwaitKctl(s.t, s.Cluster, "\ncluster level 6", "cluster", "status")
 
 		late.Launch()
 		testkit.Eventually(s.t, "the old broker is rejected", func() bool {
@@ -78,7 +79,7 @@ func TestReturningBrokerOfAnOldReleaseJoinsAfterItsUpgrade(t *testing.T) {
 				s.t.Errorf("an upgraded broker is not ready: %s", reason)
 			}
 		}
-		requireText(s.t, s.MustKctl("cluster", "status"), "\ncluster level 6")
+		e2ekit.RequireText(s.t, s.MustKctl("cluster", "status"), "\ncluster level 6")
 		if late.ReportedReady() {
 			s.t.Error("the old broker serves clients")
 		}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/karstlog/karst/internal/security/certs/certstest"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -98,7 +99,7 @@ func openReleasedData(t *testing.T, released string, level int, stop func(*proc.
 	r.Upgrade()
 	r.ExpectNoLoss()
 	r.AwaitHealth()
-	awaitKctl(t, r.Cluster, "\ncluster level 6\n", "cluster", "status")
+	proc.AwaitKctl(t, r.Cluster, "\ncluster level 6\n", "cluster", "status")
 	for _, f := range features {
 		f.check(r)
 	}
@@ -126,7 +127,7 @@ func openReleasedData(t *testing.T, released string, level int, stop func(*proc.
 func (a *agedCluster) checkRestored(s testCluster) {
 	a.Helper()
 	restored := &agedCluster{
-		absentReplica: a.absentReplica, admin: kadm.NewClient(s.client()), load: newLoad(a.T, s.Bootstrap(), 0),
+		absentReplica: a.absentReplica, admin: kadm.NewClient(s.client()), load: e2ekit.NewLoad(a.T, s.Bootstrap(), 0),
 	}
 	want, got := maps.Clone(a.want), restored.look()
 	for _, found := range []map[string]string{want, got} {
@@ -169,22 +170,22 @@ func (r *releasedCluster) createUser() {
 }
 
 func (r *releasedCluster) checkUser() {
-	topics, err := kadm.NewClient(client(r.t, r.saslAddr, account("ann"))).ListTopics(within(r.t))
+	topics, err := kadm.NewClient(e2ekit.Client(r.t, r.saslAddr, account("ann"))).ListTopics(e2ekit.Within(r.t))
 	if got := fmt.Sprint(topics.Names()); err != nil || got != "["+agedWhole+"]" {
 		r.t.Errorf("ann's ACL allows only %s, but she sees %s: %v", agedWhole, got, err)
 	}
-	requireText(r.t, r.MustKctl("quota", "list", "-o", "json"), "ann", "1234567")
+	e2ekit.RequireText(r.t, r.MustKctl("quota", "list", "-o", "json"), "ann", "1234567")
 }
 
 // takeJob accepts the next record of the share group, and returns its value.
 func (r *releasedCluster) takeJob() string {
 	cl := r.client(kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
 	defer cl.Close()
-	fetches := cl.PollFetches(within(r.t))
-	noError(r.t, fetches.Err())
+	fetches := cl.PollFetches(e2ekit.Within(r.t))
+	e2ekit.NoError(r.t, fetches.Err())
 	job := fetches.Records()[0]
 	job.Ack(kgo.AckAccept)
-	noError(r.t, cl.FlushAcks(within(r.t)))
+	e2ekit.NoError(r.t, cl.FlushAcks(e2ekit.Within(r.t)))
 	return string(job.Value)
 }
 
@@ -203,7 +204,7 @@ func (r *releasedCluster) checkJobs() {
 }
 
 func (r *releasedCluster) callRegistry(method, uri, body string) string {
-	return awaitRegistry(r.t, r.Broker(1), http.StatusOK, method, uri, body)
+	return e2ekit.AwaitRegistry(r.t, r.Broker(1), http.StatusOK, method, uri, body)
 }
 
 func (r *releasedCluster) registerSchemas() {
@@ -216,7 +217,7 @@ func (r *releasedCluster) checkSchemas() {
 	if got := r.callRegistry("GET", "/schemas", ""); got != r.schemas {
 		r.t.Errorf("the schemas are\n%s\nbut the release had\n%s", got, r.schemas)
 	}
-	requireText(r.t, r.callRegistry("POST", "/subjects/new/versions", `{"schema":"\"string\""}`), `"id":1,`)
+	e2ekit.RequireText(r.t, r.callRegistry("POST", "/subjects/new/versions", `{"schema":"\"string\""}`), `"id":1,`)
 }
 
 func (r *releasedCluster) tierRecords() {
@@ -224,7 +225,7 @@ func (r *releasedCluster) tierRecords() {
 	r.write("tiered", "a", "b")
 	admin := kadm.NewClient(r.client())
 	testkit.Await(r.t, func() error {
-		starts, err := admin.ListLocalLogStartOffsets(within(r.t), "tiered")
+		starts, err := admin.ListLocalLogStartOffsets(e2ekit.Within(r.t), "tiered")
 		start := starts["tiered"][0].Offset
 		return cmp.Or(err, testkit.ErrorUnless(start == 2, "the local log starts at %d", start))
 	})

@@ -8,6 +8,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -33,7 +34,7 @@ func TestFollowerThatRefetchesRestoredRecordsReportsNoLoss(t *testing.T) {
 	b.Kill()
 	c.MustShell("echo 4 | kctl produce t")
 	stale := map[files.TopicPartition]int64{{Topic: "t"}: 1}
-	noError(t, files.WriteCheckpoint(vfs.OS(), filepath.Join(b.Data, "log", files.HighWatermarkFile), stale))
+	e2ekit.NoError(t, files.WriteCheckpoint(vfs.OS(), filepath.Join(b.Data, "log", files.HighWatermarkFile), stale))
 	b.Start()
 	b.Await("truncate its log", func() bool { return strings.Contains(b.Log(), `"from":3,"to":1`) })
 	c.AwaitHealth()

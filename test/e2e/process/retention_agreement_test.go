@@ -12,6 +12,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -22,7 +23,7 @@ func writeAged(t *testing.T, cl *kgo.Client, topic string, age time.Duration) {
 	t.Helper()
 	for p := range int32(3) {
 		r := &kgo.Record{Topic: topic, Partition: p, Timestamp: time.Now().Add(-age)}
-		if err := cl.ProduceSync(within(t), r).FirstErr(); err != nil {
+		if err := cl.ProduceSync(e2ekit.Within(t), r).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -34,8 +35,8 @@ func awaitKept(t *testing.T, c *proc.Cluster, cl *kgo.Client, topic string, want
 	t.Helper()
 	testkit.AwaitCostly(t, func() error {
 		c.EndGracePeriod()
-		starts, err := kadm.NewClient(cl).ListStartOffsets(within(t), topic)
-		ends, again := kadm.NewClient(cl).ListEndOffsets(within(t), topic)
+		starts, err := kadm.NewClient(cl).ListStartOffsets(e2ekit.Within(t), topic)
+		ends, again := kadm.NewClient(cl).ListEndOffsets(e2ekit.Within(t), topic)
 		var n int64
 		ends.Each(func(o kadm.ListedOffset) { n += o.Offset - starts[topic][o.Partition].Offset })
 		return errors.Join(err, again, starts.Error(), ends.Error(),
@@ -46,7 +47,7 @@ func awaitKept(t *testing.T, c *proc.Cluster, cl *kgo.Client, topic string, want
 // requireRetention lets retention run twice on the topic "expired", and then counts the topic "kept".
 func requireRetention(t *testing.T, c *proc.Cluster, addr string, kept int64) {
 	t.Helper()
-	cl := client(t, addr)
+	cl := e2ekit.Client(t, addr)
 	for range 2 {
 		writeAged(t, cl, "expired", 2*aYear)
 		awaitKept(t, c, cl, "expired", 0)
@@ -63,7 +64,7 @@ func TestBrokerWithoutItsRetentionSettingDeletesNothing(t *testing.T) {
 		c.MustKctl("topic", "create", topic, "-p", "3")
 	}
 	b := c.Broker(3)
-	writeAged(t, client(t, b.Addr), "kept", 30*aDay)
+	writeAged(t, e2ekit.Client(t, b.Addr), "kept", 30*aDay)
 	b.Kill()
 	if err := os.RemoveAll(b.Data); err != nil {
 		t.Fatal(err)
@@ -74,7 +75,7 @@ func TestBrokerWithoutItsRetentionSettingDeletesNothing(t *testing.T) {
 	c.AwaitHealth()
 	c.MustKctl("partition", "elect", "--all")
 	requireRetention(t, c, b.Addr, 3)
-	requireText(t, c.AwaitFinding("settings-differ").Evidence, "on broker 3")
+	e2ekit.RequireText(t, c.AwaitFinding("settings-differ").Evidence, "on broker 3")
 	if _, status, _ := c.Findings("settings-differ"); status != 0 {
 		t.Error("what may be a rolling change is an alarm")
 	}
@@ -88,12 +89,12 @@ func TestBrokerWithoutItsRetentionSettingDeletesNothing(t *testing.T) {
 	b.Start()
 	requireRetention(t, c, b.Addr, 3)
 	plan := c.MustShell("kctl config set broker default log.retention.ms=7d --dry-run")
-	requireText(t, plan, "kept will lose the records")
+	e2ekit.RequireText(t, plan, "kept will lose the records")
 	c.Broker(2).Stop()
 	c.Broker(2).AddSettings("log.retention.hours=8760")
 	c.Start()
 	c.AwaitHealth()
-	awaitKctl(t, c, "on brokers 1 and 2", "doctor", "--only", "settings-differ")
+	proc.AwaitKctl(t, c, "on brokers 1 and 2", "doctor", "--only", "settings-differ")
 	c.ApplyDoctorFix("settings-changing")
 	c.MustKctl("config", "set", "broker", "2", "log.retention.ms=1000", "--yes")
 	requireRetention(t, c, b.Addr, 3)
@@ -131,7 +132,7 @@ func TestOneWrongClockDeletesAndRejectsNothing(t *testing.T) {
 	right, dir := karsttest.Clock(time.Now), t.TempDir()
 	brokers := karsttest.StartCluster(t, 3, agingTopics(dir, inTurn(right, right, karsttest.Clock(clock.now)))...)
 	c, addr := operatorOf(t, brokers.Bootstrap(), dir), brokers.Bootstrap()[0]
-	writeAged(t, client(t, addr), "kept", 0)
+	writeAged(t, e2ekit.Client(t, addr), "kept", 0)
 	brokers.Broker(3).Stop()
 	clock.set(aYear)
 	brokers.Broker(3).Restart()
@@ -143,8 +144,8 @@ func TestOneWrongClockDeletesAndRejectsNothing(t *testing.T) {
 	}
 
 	clock.set(-2 * time.Hour)
-	writeAged(t, client(t, addr), "kept", 0)
-	requireText(t, awaitKctl(t, c, "broker 3 leads no partition", "doctor", "--only", "broker-impaired"), "2h behind")
+	writeAged(t, e2ekit.Client(t, addr), "kept", 0)
+	e2ekit.RequireText(t, proc.AwaitKctl(t, c, "broker 3 leads no partition", "doctor", "--only", "broker-impaired"), "2h behind")
 	clock.set(0)
 	c.AwaitNoFinding("clock-skew")
 	c.AwaitNoFinding("retention-held")
@@ -157,14 +158,14 @@ func TestSingleBrokerWhoseClockIsAYearAheadDeletesNothing(t *testing.T) {
 	dir := t.TempDir()
 	b := karsttest.Start(t, agingTopics(dir, karsttest.Clock(clock.now))...)
 	c, addr := operatorOf(t, b.Bootstrap(), dir), b.Bootstrap()[0]
-	writeAged(t, client(t, addr), "kept", 0)
+	writeAged(t, e2ekit.Client(t, addr), "kept", 0)
 	b.Stop()
 	clock.set(aYear)
 	b.Restart()
 	requireRetention(t, c, addr, 3)
-	requireText(t, c.AwaitFinding("retention-held").Evidence, "the broker was down for")
+	e2ekit.RequireText(t, c.AwaitFinding("retention-held").Evidence, "the broker was down for")
 	clock.set(0)
-	writeAged(t, client(t, addr), "kept", 0)
+	writeAged(t, e2ekit.Client(t, addr), "kept", 0)
 	requireRetention(t, c, addr, 6)
 	c.AwaitNoFinding("retention-held")
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -65,7 +66,7 @@ func TestPreviousReleaseObeysTheGuardsOfAMirrorTopic(t *testing.T) {
 		standby.restartAs(proc.Binary(t), func() {})
 	}
 	goBack("pending")
-	requireText(t, standby.mirror(0, "failover", "main", "--yes"), "topic later keeps retention.ms=-1")
+	e2ekit.RequireText(t, standby.mirror(0, "failover", "main", "--yes"), "topic later keeps retention.ms=-1")
 	goBack("ended")
 	standby.requireOutput("config get topic earlier segment.ms", 0, "default")
 	standby.requireOutput("config get topic later segment.ms", 0, "default")

@@ -19,6 +19,7 @@ import (
 
 	"github.com/karstlog/karst/internal/security/certs/certstest"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -72,7 +73,7 @@ func (c securedCluster) awaitOutput(text string, status int, args ...string) {
 // served.
 func (c securedCluster) session(b *proc.Broker, user string) (served func() bool) {
 	var dialed atomic.Bool
-	cl := client(c.t, b.Addr, account(user), kgo.ConnIdleTimeout(15*time.Minute), kgo.RequestTimeoutOverhead(time.Minute),
+	cl := e2ekit.Client(c.t, b.Addr, account(user), kgo.ConnIdleTimeout(15*time.Minute), kgo.RequestTimeoutOverhead(time.Minute),
 		kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if addr != b.Addr || dialed.Swap(true) {
 				return nil, errors.New("no second connection")
@@ -80,7 +81,7 @@ func (c securedCluster) session(b *proc.Broker, user string) (served func() bool
 			return new(net.Dialer).DialContext(ctx, network, addr)
 		}), kgo.DisableClientMetrics())
 	return func() bool {
-		_, err := cl.SeedBrokers()[0].Request(within(c.t), &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}})
+		_, err := cl.SeedBrokers()[0].Request(e2ekit.Within(c.t), &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}})
 		return err == nil
 	}
 }
@@ -168,7 +169,7 @@ func TestBrokerWithARevokedCertificateIsDisconnected(t *testing.T) {
 	c.Start()
 	c.AwaitHealth()
 	certstest.Swap(t, lists, ca.CRL(time.Now(), last))
-	awaitKctl(t, c, "brokers 2/3 alive", "cluster", "status", "-b", c.Broker(1).Addr)
+	proc.AwaitKctl(t, c, "brokers 2/3 alive", "cluster", "status", "-b", c.Broker(1).Addr)
 	testkit.Eventually(t, "a broker names the cause", func() bool {
 		return strings.Contains(c.Broker(1).Log()+c.Broker(2).Log(), "the certificate is revoked")
 	})

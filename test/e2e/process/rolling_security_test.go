@@ -1,16 +1,12 @@
 package process
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
 	"net"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -19,6 +15,7 @@ import (
 
 	"github.com/karstlog/karst/internal/security/certs/certstest"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -29,8 +26,8 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 	c.Start()
 	c.AwaitHealth()
 	c.MustKctl("topic", "create", "plain", "secure", "-p", "3", "-r", "3")
-	d, read := drive(t, c, "plain", 3, 300), followInGroup(t, "plain", kgo.SeedBrokers(c.Bootstrap()...))
-	cl := client(t, "", kgo.SeedBrokers(c.Bootstrap()...))
+	d, read := e2ekit.Drive(t, c, "plain", 3, 300), e2ekit.FollowInGroup(t, "plain", kgo.SeedBrokers(c.Bootstrap()...))
+	cl := e2ekit.Client(t, "", kgo.SeedBrokers(c.Bootstrap()...))
 	roll := func(change func(b *proc.Broker, host string)) {
 		t.Helper()
 		for _, b := range c.Brokers {
@@ -63,13 +60,13 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 		b.Listeners, seeds = "PLAINTEXT://"+b.Addr+",SASL_SSL://"+host+port, append(seeds, host+port)
 	})
 	user := kadm.UpsertSCRAM{User: "app", Password: "secret", Mechanism: kadm.ScramSha512, Iterations: 4096}
-	if altered, err := kadm.NewClient(cl).AlterUserSCRAMs(within(t), nil, []kadm.UpsertSCRAM{user}); err != nil || !altered.Ok() {
+	if altered, err := kadm.NewClient(cl).AlterUserSCRAMs(e2ekit.Within(t), nil, []kadm.UpsertSCRAM{user}); err != nil || !altered.Ok() {
 		t.Fatal(altered, err)
 	}
 	login := []kgo.Opt{kgo.DialTLSConfig(&tls.Config{RootCAs: clientCA.Pool()}), kgo.SASL(scram.Auth{User: "app", Pass: "secret"}.AsSha512Mechanism())}
 	for _, seed := range seeds {
-		cl := client(t, seed, login...)
-		testkit.Eventually(t, seed+" knows the user", func() bool { return cl.Ping(within(t)) == nil })
+		cl := e2ekit.Client(t, seed, login...)
+		testkit.Eventually(t, seed+" knows the user", func() bool { return cl.Ping(e2ekit.Within(t)) == nil })
 	}
 	cl.Close()
 	d.Verify(c.Bootstrap()[0])
@@ -77,13 +74,13 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 	read(d.Acknowledged())
 
 	login = append(login, kgo.SeedBrokers(seeds...))
-	d, read = drive(t, c, "secure", 3, 300, login...), followInGroup(t, "secure", login...)
-	cl = client(t, "", login...)
+	d, read = e2ekit.Drive(t, c, "secure", 3, 300, login...), e2ekit.FollowInGroup(t, "secure", login...)
+	cl = e2ekit.Client(t, "", login...)
 	roll(func(b *proc.Broker, host string) { b.Listeners = "SASL_SSL://" + host + port })
 	d.Verify(seeds[0])
 	d.RequireNoErrors()
 	read(d.Acknowledged())
-	if client(t, seeds[0]).Ping(within(t)) == nil {
+	if e2ekit.Client(t, seeds[0]).Ping(e2ekit.Within(t)) == nil {
 		t.Error("a client without TLS is served")
 	}
 }
@@ -91,7 +88,7 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 // allInSync reports whether each of three brokers sees every partition with a full ISR.
 func allInSync(t *testing.T, cl *kgo.Client) bool {
 	for id := range 3 {
-		resp, err := kmsg.NewPtrMetadataRequest().RequestWith(within(t), cl.Broker(id+1))
+		resp, err := kmsg.NewPtrMetadataRequest().RequestWith(e2ekit.Within(t), cl.Broker(id+1))
 		if err != nil {
 			return false
 		}
@@ -102,27 +99,4 @@ func allInSync(t *testing.T, cl *kgo.Client) bool {
 		}
 	}
 	return true
-}
-
-// followInGroup consumes a topic in the background. The returned function waits for n different
-// records and closes the consumer.
-func followInGroup(t *testing.T, topic string, opts ...kgo.Opt) func(n int) {
-	cl := client(t, "", append([]kgo.Opt{kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(200 * time.Millisecond)}, opts...)...)
-	ctx, cancel := context.WithCancel(t.Context())
-	var count atomic.Int64
-	var reading sync.WaitGroup
-	reading.Go(func() {
-		seen := map[string]bool{}
-		for ctx.Err() == nil {
-			cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) { seen[string(r.Value)] = true })
-			count.Store(int64(len(seen)))
-		}
-	})
-	t.Cleanup(reading.Wait)
-	return func(n int) {
-		t.Helper()
-		testkit.Eventually(t, "the group has read "+topic, func() bool { return count.Load() == int64(n) })
-		cancel()
-		cl.Close()
-	}
 }

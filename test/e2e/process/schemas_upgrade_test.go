@@ -5,32 +5,15 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/kctlmsg"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
-
-// awaitRegistry repeats a call to one broker until the response has a status, and returns the
-// response.
-func awaitRegistry(t *testing.T, b *proc.Broker, status int, method, uri, body string) (reply string) {
-	t.Helper()
-	cl := client(t, b.Addr, kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"))
-	defer cl.Close()
-	q := kctlmsg.SchemaRequest{Method: method, URI: uri, Body: []byte(body)}
-	for ctx := within(t); ; time.Sleep(20 * time.Millisecond) {
-		a, err := kctlmsg.Schemas.Call(ctx, cl.SeedBrokers()[0], q)
-		if a.Status == status {
-			return string(a.Body)
-		} else if ctx.Err() != nil || a.Status != 0 && a.Status < 500 {
-			t.Fatalf("%s %s: %d %s %v, want %d", method, uri, a.Status, a.Body, err, status)
-		}
-	}
-}
 
 // foreignSchema is a record of Confluent's registry.
 func foreignSchema(id int32) *kgo.Record {
@@ -68,33 +51,33 @@ func adoptRegistryTopic(t *testing.T, released string, level int) {
 	var last int32
 	writeForeign := func() {
 		last++
-		noError(t, s.client().ProduceSync(within(t), foreignSchema(last)).FirstErr())
+		e2ekit.NoError(t, s.client().ProduceSync(e2ekit.Within(t), foreignSchema(last)).FirstErr())
 	}
 	writeForeign()
 
 	s.Upgrade()
 	s.AwaitHealth()
 	const body = `{"schemaType":"JSON","schema":"{\"pattern\":\"^(?!no)\"}"}`
-	requireText(t, awaitRegistry(t, first, 422, "POST", "/subjects/own/versions", body), "kctl schema adopt")
+	e2ekit.RequireText(t, e2ekit.AwaitRegistry(t, first, 422, "POST", "/subjects/own/versions", body), "kctl schema adopt")
 	writeForeign()
 
-	awaitRegistry(t, first, http.StatusOK, "POST", kctlmsg.RegistryTopicPath, "")
+	e2ekit.AwaitRegistry(t, first, http.StatusOK, "POST", kctlmsg.RegistryTopicPath, "")
 	last++
-	requireText(t, awaitRegistry(t, s.Broker(2), http.StatusOK, "POST", "/subjects/own/versions", body),
+	e2ekit.RequireText(t, e2ekit.AwaitRegistry(t, s.Broker(2), http.StatusOK, "POST", "/subjects/own/versions", body),
 		fmt.Sprintf(`"id":%d,`, last))
-	requireText(t, awaitRegistry(t, s.Broker(3), http.StatusOK, "GET", "/schemas", ""), `{\"const\":1}`, `{\"const\":2}`)
+	e2ekit.RequireText(t, e2ekit.AwaitRegistry(t, s.Broker(3), http.StatusOK, "GET", "/schemas", ""), `{\"const\":1}`, `{\"const\":2}`)
 	if hasProxy {
 		requireProxyKey(s, proxy, key)
 	}
 	if level == 3 {
-		requireText(t, awaitRegistry(t, first, http.StatusOK, "POST", "/subjects/own/versions", body),
+		e2ekit.RequireText(t, e2ekit.AwaitRegistry(t, first, http.StatusOK, "POST", "/subjects/own/versions", body),
 			"is not enforced while karst.json.confluent is false")
 		requireJSONWaitsForTheSetting(s, proxy, last)
 	}
 
-	awaitRegistry(t, s.Broker(3), http.StatusOK, "DELETE", kctlmsg.RegistryTopicPath, "")
+	e2ekit.AwaitRegistry(t, s.Broker(3), http.StatusOK, "DELETE", kctlmsg.RegistryTopicPath, "")
 	writeForeign()
-	records := read(t, first.Addr, "_schemas")
+	records := e2ekit.Read(t, first.Addr, "_schemas")
 	if n := len(records); n != int(last) || !strings.Contains(string(records[n-2].Key), `"subject":"own"`) {
 		t.Errorf("the topic has %d records for %d ids", n, last)
 	}
@@ -109,7 +92,7 @@ func requireProxyKey(s testCluster, proxy, want string) {
 	if err != nil || resp.Body.Close() != nil || resp.StatusCode != http.StatusOK {
 		s.t.Fatal(resp, err)
 	}
-	if records := read(s.t, s.Broker(1).Addr, "own"); string(records[len(records)-1].Key) != want {
+	if records := e2ekit.Read(s.t, s.Broker(1).Addr, "own"); string(records[len(records)-1].Key) != want {
 		s.t.Errorf("the key is %s, want %s", records[len(records)-1].Key, want)
 	}
 }
@@ -117,7 +100,7 @@ func requireProxyKey(s testCluster, proxy, want string) {
 // requireJSONWaitsForTheSetting takes the id of a schema whose pattern uses a lookahead to reject
 // "no".
 func requireJSONWaitsForTheSetting(s testCluster, proxy string, id int32) {
-	requireText(s.t, s.AwaitFinding("setting-outdated").Subject, "karst.json.confluent")
+	e2ekit.RequireText(s.t, s.AwaitFinding("setting-outdated").Subject, "karst.json.confluent")
 	produce := fmt.Sprintf(`echo '"no"' | kctl produce own --value-schema id:%d`, id)
 	s.MustShell(produce)
 	requireProxyKey(s, proxy, spelledKey)
@@ -132,12 +115,12 @@ func TestRegistryTopicGainsReplicasAsBrokersJoin(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
 	c.Start()
-	awaitRegistry(t, c.Broker(1), http.StatusOK, "POST", "/subjects/s/versions", `{"schema":"\"int\""}`)
+	e2ekit.AwaitRegistry(t, c.Broker(1), http.StatusOK, "POST", "/subjects/s/versions", `{"schema":"\"int\""}`)
 	c.Add(2).Start()
 	c.Add(3).Start()
-	admin := kadm.NewClient(client(t, c.Broker(1).Addr))
+	admin := kadm.NewClient(e2ekit.Client(t, c.Broker(1).Addr))
 	testkit.Eventually(t, "three replicas are in sync, and two must be", func() bool {
-		topics, err := admin.ListTopics(within(t), "_schemas")
+		topics, err := admin.ListTopics(e2ekit.Within(t), "_schemas")
 		out, _, _ := c.Kctl("config", "get", "topic", "_schemas", "-o", "csv")
 		return err == nil && len(topics["_schemas"].Partitions[0].ISR) == 3 && strings.Contains(out, "min.insync.replicas,2")
 	})

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -17,7 +18,7 @@ import (
 // is an update record on top of a snapshot.
 func TestImportKeepsShareGroups(t *testing.T) {
 	testkit.SlowParallel(t)
-	logs := unpack(t, "testdata/kafka-4.4-share-group.tgz")
+	logs := e2ekit.Unpack(t, "testdata/kafka-4.4-share-group.tgz")
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs, "log.retention.ms=-1"}, Flags: []string{"--import"}})
 	b.Start()
 	b.Await("report the lag", func() bool {
@@ -32,10 +33,10 @@ func TestImportKeepsShareGroups(t *testing.T) {
 	})
 	b.Kill()
 	b.Start()
-	cl := client(t, b.Addr, kgo.ShareGroup("work"), kgo.ConsumeTopics("jobs"))
+	cl := e2ekit.Client(t, b.Addr, kgo.ShareGroup("work"), kgo.ConsumeTopics("jobs"))
 	defer cl.Close()
 	var got []string
-	for ctx := within(t); len(got) == 0 && ctx.Err() == nil; {
+	for ctx := e2ekit.Within(t); len(got) == 0 && ctx.Err() == nil; {
 		for _, r := range cl.PollFetches(ctx).Records() {
 			got = append(got, fmt.Sprintf("%d#%d", r.Offset, r.DeliveryCount()))
 		}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -30,7 +31,7 @@ func TestAccidentallySplitClusterIsReportedAndFixed(t *testing.T) {
 						t.Errorf("the metric of %s is %v", id, n)
 					}
 				}
-				requireText(t, b.Log(), "running as a single-broker cluster", "move their data directories elsewhere")
+				e2ekit.RequireText(t, b.Log(), "running as a single-broker cluster", "move their data directories elsewhere")
 			}
 			awaitOutput(t, c, 10, []string{"doctor"}, "several-clusters", "3 clusters")
 			c.MustKctl("topic", "create", "t", "-b", c.Broker(1).Addr)

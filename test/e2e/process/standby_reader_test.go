@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/util/groupoffsets"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 )
 
 // This file reads all that a site holds, with franz-go and Kafka's APIs only. It sends the fetches
@@ -46,7 +47,7 @@ func (s testCluster) content(prefix string) (siteContent, error) {
 	cl := s.client()
 	defer cl.Close()
 	r := contentReader{cl, kadm.NewClient(cl), prefix, siteContent{map[string]topicContent{}, map[fact]string{}}}
-	ctx := within(s.t)
+	ctx := e2ekit.Within(s.t)
 	return r.siteContent, errors.Join(r.readTopics(ctx), r.readOffsets(ctx), r.readPermissions(ctx), r.readQuotas(ctx))
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 )
 
 // This file has what users do on the live site. Each step acts through franz-go and then updates
@@ -50,7 +51,7 @@ func (s *service) administer(do func(context.Context, *kadm.Client) error) {
 	testkit.Await(s.t, func() error {
 		admin := kadm.NewClient(s.liveSite.client())
 		defer admin.Close()
-		return do(within(s.t), admin)
+		return do(e2ekit.Within(s.t), admin)
 	})
 }
 
@@ -142,7 +143,7 @@ func (s *service) deleteAnyTopic() (name string, deleted bool) {
 // send produces records, and adds them to the model.
 func (s *service) send(cl *kgo.Client, outcome recordOutcome, records ...*kgo.Record) {
 	s.t.Helper()
-	if err := cl.ProduceSync(within(s.t), records...).FirstErr(); err != nil {
+	if err := cl.ProduceSync(e2ekit.Within(s.t), records...).FirstErr(); err != nil {
 		s.t.Fatalf("%s does not take the records for %s: %v", s.liveSite.name, records[0].Topic, err)
 	}
 	for _, r := range records {
@@ -219,7 +220,7 @@ func (s *service) endTransaction() {
 		outcome, verb = recordAborted, "abort"
 	}
 	s.step("%s the transaction", verb)
-	if err := s.producer.EndTransaction(within(s.t), outcome == recordCommitted); err != nil {
+	if err := s.producer.EndTransaction(e2ekit.Within(s.t), outcome == recordCommitted); err != nil {
 		s.t.Fatalf("%s does not %s the transaction: %v", s.liveSite.name, verb, err)
 	}
 	s.live.endTransaction(outcome)

@@ -21,6 +21,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -49,9 +50,9 @@ func kafkaBrokers(t *testing.T, n, nVoters int, binary string) []*proc.Broker {
 // awaitMetadata waits until the metadata of one broker satisfies ok.
 func awaitMetadata(t *testing.T, addr, what string, ok func(*kmsg.MetadataResponse) bool) {
 	t.Helper()
-	seed := client(t, addr).SeedBrokers()[0] // kadm would use its cache, or query another broker
+	seed := e2ekit.Client(t, addr).SeedBrokers()[0] // kadm would use its cache, or query another broker
 	testkit.Eventually(t, addr+" lists "+what, func() bool {
-		m, err := kmsg.NewPtrMetadataRequest().RequestWith(within(t), seed)
+		m, err := kmsg.NewPtrMetadataRequest().RequestWith(e2ekit.Within(t), seed)
 		return err == nil && ok(m)
 	})
 }
@@ -88,14 +89,14 @@ func TestKafkaQuorumVotersFormOneCluster(t *testing.T) {
 			})
 		})
 	}
-	produce(t, client(t, first.Addr), "wide", 0, 10, 20)
+	e2ekit.Produce(t, e2ekit.Client(t, first.Addr), "wide", 0, 10, 20)
 	awaitRecords := func(b *proc.Broker) { // a consumer retries while the leadership moves
-		consumer, ctx := client(t, b.Addr, kgo.ConsumeTopics("wide")), within(t)
+		consumer, ctx := e2ekit.Client(t, b.Addr, kgo.ConsumeTopics("wide")), e2ekit.Within(t)
 		var records []*kgo.Record
 		for len(records) < 10 && ctx.Err() == nil {
 			records = append(records, consumer.PollFetches(ctx).Records()...)
 		}
-		requireNumbers(t, records, 10)
+		e2ekit.RequireNumbers(t, records, 10)
 	}
 
 	// All restart, and one finds its cluster port taken.
@@ -134,8 +135,8 @@ func TestReleasedDataIsNotMergedByVoters(t *testing.T) {
 	b.Data = old.Data
 	b.Start()
 	awaitBrokerCount(t, b.Addr, 1)
-	requireNumbers(t, read(t, b.Addr, "t"), 10)
-	requireText(t, b.Log(), "clusters cannot be merged", "karst.bootstrap=true")
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "t"), 10)
+	e2ekit.RequireText(t, b.Log(), "clusters cannot be merged", "karst.bootstrap=true")
 }
 
 func TestStartupIsAnnouncedToSystemdAndInJSON(t *testing.T) {
@@ -166,7 +167,7 @@ func TestStartupIsAnnouncedToSystemdAndInJSON(t *testing.T) {
 			t.Errorf("not JSON: %s", line)
 		}
 	}
-	requireText(t, b.Log(), "ready in", humanize.ShellQuote(proc.Binary(t))+" produce greetings")
+	e2ekit.RequireText(t, b.Log(), "ready in", humanize.ShellQuote(proc.Binary(t))+" produce greetings")
 }
 
 func TestPrintedCommandsIgnoreTheSelectedProfile(t *testing.T) {
@@ -194,7 +195,7 @@ func TestClosedTerminalStopsTheBrokerCleanly(t *testing.T) {
 	if status := b.AwaitExit(); status != 0 {
 		t.Errorf("status %d", status)
 	}
-	requireText(t, b.Log(), `"stopped"`)
+	e2ekit.RequireText(t, b.Log(), `"stopped"`)
 }
 
 // The steps of Kafka's quick start. TMPDIR confines kafka-server-stop to this test's broker.
@@ -212,13 +213,13 @@ func TestKafkaServerScripts(t *testing.T) {
 		return string(out)
 	}
 	const format = "kafka-storage.sh format --standalone -c server.properties -t "
-	requireText(t, tool(1, "kafka-storage.sh info -c server.properties"), "a is not formatted")
-	requireText(t, tool(1, format+givenClusterID+" --add-scram x"), "expected SCRAM-SHA-256")
+	e2ekit.RequireText(t, tool(1, "kafka-storage.sh info -c server.properties"), "a is not formatted")
+	e2ekit.RequireText(t, tool(1, format+givenClusterID+" --add-scram x"), "expected SCRAM-SHA-256")
 	tool(0, format+givenClusterID)
-	requireText(t, tool(1, format+givenClusterID), "already formatted")
+	e2ekit.RequireText(t, tool(1, format+givenClusterID), "already formatted")
 	tool(0, format+givenClusterID+" --ignore-formatted")
-	requireText(t, tool(1, format+tool(0, "kafka-storage.sh random-uuid")+" -g"), "Invalid cluster.id")
-	requireText(t, tool(0, "kafka-storage.sh info -c server.properties"), "cluster.id="+givenClusterID, "node.id=5")
+	e2ekit.RequireText(t, tool(1, format+tool(0, "kafka-storage.sh random-uuid")+" -g"), "Invalid cluster.id")
+	e2ekit.RequireText(t, tool(0, "kafka-storage.sh info -c server.properties"), "cluster.id="+givenClusterID, "node.id=5")
 
 	var pid int
 	if _, err := fmt.Sscanf(tool(0, "kafka-server-start.sh -daemon server.properties --override listeners="+addr), "started process %d", &pid); err != nil {
@@ -238,7 +239,7 @@ func TestKafkaServerScripts(t *testing.T) {
 	}
 	logged("Transitioning from RECOVERY to RUNNING")
 	logged("[KafkaServer id=5] started")
-	requireText(t, tool(1, "kafka-server-stop.sh --node-id=6"), "No kafka server to stop")
+	e2ekit.RequireText(t, tool(1, "kafka-server-stop.sh --node-id=6"), "No kafka server to stop")
 	awaitBrokerCount(t, addr, 1)
 	tool(0, "kafka-server-stop.sh")
 	logged(`"stopped"`)

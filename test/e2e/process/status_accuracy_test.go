@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -92,7 +93,7 @@ func (w *statusChecker) requireUnhealthy(why ...string) {
 	if code != 10 {
 		w.t.Errorf("cluster health: status %d\n%s%s", code, out, printedText)
 	}
-	requireText(w.t, out+printedText, why...)
+	e2ekit.RequireText(w.t, out+printedText, why...)
 }
 
 // requireConsistent requires a state of each broker, and compares the leaders of the metadata log
@@ -170,7 +171,7 @@ func (w *statusChecker) awaitNoQuorum(dead, mute int) {
 		text, _, _ = w.c.Kctl("cluster", "status")
 		return strings.Contains(text, "the cluster has no controller")
 	})
-	requireText(w.t, text, "brokers 1/3 alive", "controller none", "1 of 3 voters responded")
+	e2ekit.RequireText(w.t, text, "brokers 1/3 alive", "controller none", "1 of 3 voters responded")
 	for _, s := range statusOf(w.t, w.c) {
 		state, gone := want[s.ID]
 		if gone && s.State != state || !gone && s.State != "alive" || s.Voter == "leader" {

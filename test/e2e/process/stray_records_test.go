@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 )
 
 // The test runs the manual's commands on a directory that has only a .log file, with corruption in
@@ -30,9 +31,9 @@ func TestRecordsAreRecoveredFromAStrayLog(t *testing.T) {
 	add := func(producer int64, key, value []byte) *kgo.Record {
 		w := batch.NewBuilder(batch.BuilderOptions{ProducerID: producer, Transactional: producer > 0})
 		at, headers := 1_600_000_000_000+offset, []batch.Header{{Key: []byte("h"), Value: value}, {Key: []byte("h")}}
-		noErrors(t, w.Append(batch.Record{Timestamp: at, Key: key, Value: value, Headers: headers}))
+		e2ekit.NoError(t, w.Append(batch.Record{Timestamp: at, Key: key, Value: value, Headers: headers}))
 		b, err := w.Build()
-		noErrors(t, err)
+		e2ekit.NoError(t, err)
 		put(b)
 		return &kgo.Record{
 			Timestamp: time.UnixMilli(at), Key: key, Value: value,
@@ -51,10 +52,10 @@ func TestRecordsAreRecoveredFromAStrayLog(t *testing.T) {
 
 	dir := filepath.Join(t.TempDir(), "log", "orders-0."+strings.Repeat("0", 32)+"-stray")
 	page, err := os.ReadFile("../../../docs/operations.md")
-	noErrors(t, err, os.MkdirAll(dir, 0o755), os.WriteFile(files.SegmentPath(dir, 500, files.SuffixLog), log, 0o644))
+	e2ekit.NoError(t, err, os.MkdirAll(dir, 0o755), os.WriteFile(files.SegmentPath(dir, 500, files.SuffixLog), log, 0o644))
 	block := regexp.MustCompile("(?s)## Recover records from a stray log.*?```sh\n(.*?)```").FindSubmatch(page)[1]
 	printedText := s.MustShell(strings.ReplaceAll(string(block), "/var/lib/karst/log", filepath.Dir(dir)))
-	requireText(t, printedText, "15 committed records, 1 aborted, 1 undecided", "offsets 514 to 514")
+	e2ekit.RequireText(t, printedText, "15 committed records, 1 aborted, 1 undecided", "offsets 514 to 514")
 	var got []*kgo.Record
 	for _, r := range s.committed("orders-rescued", 0) {
 		at := time.UnixMilli(r.Timestamp.UnixMilli())

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/util/vfs"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -57,7 +58,7 @@ func TestReturningBrokerDeletesOnlyLogsKnownToBeRedundant(t *testing.T) {
 	}
 	b.Start()
 	awaitStrays(t, b, "kept-0", "lost-0", "unknown-0")
-	awaitKctl(t, s.Cluster, "lost-0 may have lost records up to offset 1", "doctor", "-o", "json")
+	proc.AwaitKctl(t, s.Cluster, "lost-0 may have lost records up to offset 1", "doctor", "-o", "json")
 
 	s.requireOutput("broker prune 4 --dry-run", 0, "planned", "topic is not in the cluster metadata", "skipped 2 protected logs")
 	s.requireOutput("broker prune 4", 2, "needs a confirmation")
@@ -66,7 +67,7 @@ func TestReturningBrokerDeletesOnlyLogsKnownToBeRedundant(t *testing.T) {
 	awaitStrays(t, b, "kept-0", "unknown-0")
 	s.requireOutput("broker prune 4 --yes", 0)
 	awaitStrays(t, b, "kept-0")
-	requireText(t, s.ApplyDoctorFix("stray-logs").Evidence, "B in 1 stray log", "karst.keep")
+	e2ekit.RequireText(t, s.ApplyDoctorFix("stray-logs").Evidence, "B in 1 stray log", "karst.keep")
 	awaitStrays(t, b)
 	s.requireValues("moved", "a b")
 }

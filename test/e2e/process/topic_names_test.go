@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 )
 
 // hostileNames returns topic names that would be paths, or are otherwise invalid.
@@ -65,13 +66,13 @@ func TestTopicNamesCannotEscapeTheDataDirectory(t *testing.T) {
 		if _, err := os.Stat(filepath.Join(outside, "data", "log", name+"-0")); err != nil {
 			t.Errorf("log of %q: %v", name, err)
 		}
-		if err := dial(t, addr).produce(name, oneRecord(value(0, 10))); err != nil {
+		if err := dial(t, addr).produce(name, oneRecord(e2ekit.Value(0, 10))); err != nil {
 			t.Errorf("produce to %q: %v", name, err)
 		}
 	}
 	b.Restart()
 	for _, name := range []string{"...", "a..b", "..a"} {
-		requireNumbers(t, read(t, addr, name), 1)
+		e2ekit.RequireNumbers(t, e2ekit.Read(t, addr, name), 1)
 	}
 	// The two topics would have the same metric names.
 	if code := createByName(dial(t, addr), "a__b", 5); code != kerr.InvalidTopicException.Code {

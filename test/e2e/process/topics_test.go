@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -41,9 +42,9 @@ func TestTopicExistsWhenCreateTopicsResponds(t *testing.T) {
 				t.Fatalf("%s: %v, %d partitions", topic, kerr.ErrorForCode(advertised.ErrorCode), len(advertised.Partitions))
 			}
 			// A partition's leader may learn of the topic a moment later, and clients retry.
-			cl := client(t, b.Addr, kgo.UnknownTopicRetries(-1))
+			cl := e2ekit.Client(t, b.Addr, kgo.UnknownTopicRetries(-1))
 			for p := range int32(3) {
-				if err := cl.ProduceSync(within(t), &kgo.Record{Topic: topic, Partition: p, Value: value(uint64(n), 10)}).FirstErr(); err != nil {
+				if err := cl.ProduceSync(e2ekit.Within(t), &kgo.Record{Topic: topic, Partition: p, Value: e2ekit.Value(uint64(n), 10)}).FirstErr(); err != nil {
 					t.Fatalf("%s-%d: %v", topic, p, err)
 				}
 			}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -493,13 +494,13 @@ func txnRecord(t *testing.T, d *txnDriver, seq int32, value string) []byte {
 // readCommitted returns the values of a partition of t, once all of it is decided.
 func readCommitted(t *testing.T, c *proc.Cluster, partition int32) []string {
 	t.Helper()
-	cl := client(t, c.Broker(1).Addr, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(),
+	cl := e2ekit.Client(t, c.Broker(1).Addr, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"t": {partition: kgo.NewOffset().AtStart()}}))
 	defer cl.Close()
 	var end int64
 	testkit.Eventually(t, "all transactions are over", func() bool {
-		stable, err := kadm.NewClient(cl).ListCommittedOffsets(within(t), "t")
-		all, err2 := kadm.NewClient(cl).ListEndOffsets(within(t), "t")
+		stable, err := kadm.NewClient(cl).ListCommittedOffsets(e2ekit.Within(t), "t")
+		all, err2 := kadm.NewClient(cl).ListEndOffsets(e2ekit.Within(t), "t")
 		s, _ := stable.Lookup("t", partition)
 		e, _ := all.Lookup("t", partition)
 		end = e.Offset

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
@@ -37,12 +38,12 @@ type txnWorkload struct {
 
 func newTxnWorkload(t *testing.T, seeds []string) *txnWorkload {
 	t.Helper()
-	l := newLoad(t, seeds, 0, kgo.TransactionTimeout(2*time.Minute), kgo.RequestRetries(2500),
+	l := e2ekit.NewLoad(t, seeds, 0, kgo.TransactionTimeout(2*time.Minute), kgo.RequestRetries(2500),
 		kgo.RetryTimeout(2*time.Minute), kgo.UnknownTopicRetries(-1), kgo.Dialer(dialRetriably))
 	admin, replicas := kadm.NewClient(l.Client()), int16(len(seeds))
 	defer admin.Close()
-	_, journal := admin.CreateTopic(within(t), journalPartitions, replicas, nil, journalTopic)
-	_, table := admin.CreateTopic(within(t), 1, replicas, map[string]*string{
+	_, journal := admin.CreateTopic(e2ekit.Within(t), journalPartitions, replicas, nil, journalTopic)
+	_, table := admin.CreateTopic(e2ekit.Within(t), 1, replicas, map[string]*string{
 		"cleanup.policy": new("compact"), "segment.ms": new("100"), "min.cleanable.dirty.ratio": new("0.001"),
 	}, tableTopic)
 	if err := errors.Join(journal, table); err != nil {
@@ -131,7 +132,7 @@ func (l *txnWorkload) readTable(committed []int) (records []*kgo.Record) {
 	defer cl.Close()
 	last := strconv.Itoa(slices.Max(committed))
 	ends := func(r *kgo.Record) bool { return string(r.Key) == lastKey && string(r.Value) == last }
-	for ctx := within(l.t); !slices.ContainsFunc(records, ends); {
+	for ctx := e2ekit.Within(l.t); !slices.ContainsFunc(records, ends); {
 		fetches := cl.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
 			l.t.Fatalf("read the table up to transaction %s, after %d records: %v", last, len(records), err)

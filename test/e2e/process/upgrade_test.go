@@ -2,33 +2,16 @@ package process
 
 import (
 	"cmp"
-	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 	"github.com/karstlog/karst/test/internal/workload"
 )
-
-// awaitKctl runs a command until its output contains the text, whatever its exit status, and returns that output.
-func awaitKctl(t *testing.T, c *proc.Cluster, text string, args ...string) (out string) {
-	t.Helper()
-	defer func() {
-		if t.Failed() {
-			t.Logf("kctl last said:\n%s", out)
-		}
-	}()
-	testkit.Eventually(t, fmt.Sprintf("kctl %v says %q", args, text), func() bool {
-		stdout, stderr, _ := c.Kctl(args...)
-		out = stdout + strings.Join(strings.Fields(stderr), " ") // errors are wrapped
-		return strings.Contains(out, text)
-	})
-	return out
-}
 
 // upgrade is an aged cluster that changes its binary under a load of plain writes and transactions.
 type upgrade struct {
@@ -47,8 +30,8 @@ func beginUpgrade(t *testing.T, released string) *upgrade {
 	aged := newAgedCluster(t, released)
 	c := aged.c
 	c.MustKctl("topic", "create", "t", "trimmed", "-p", "3", "-r", "3")
-	u := &upgrade{t: t, c: c, aged: aged, plain: drive(t, c, "t", 3, 300), txns: newTxnWorkload(t, c.Bootstrap())}
-	u.trimmed = drive(t, c, "trimmed", 3, 50)
+	u := &upgrade{t: t, c: c, aged: aged, plain: e2ekit.Drive(t, c, "t", 3, 300), txns: newTxnWorkload(t, c.Bootstrap())}
+	u.trimmed = e2ekit.Drive(t, c, "trimmed", 3, 50)
 	u.txns.Start()
 	u.progress()
 	return u
@@ -125,7 +108,7 @@ func TestRollingUpgradeAndBack(t *testing.T) {
 		u.restart(id, old)
 		u.txns.check()
 	}
-	awaitKctl(t, u.c, "\ncluster level 6\n", "cluster", "status")
+	proc.AwaitKctl(t, u.c, "\ncluster level 6\n", "cluster", "status")
 	u.end()
 }
 
@@ -142,21 +125,21 @@ func TestDataMovesBetweenThePreviousReleaseAndThisBuild(t *testing.T) {
 		b.SetBinary(binary)
 		b.Start()
 		written := uint64(i * each)
-		cl := client(t, b.Addr)
+		cl := e2ekit.Client(t, b.Addr)
 		if i == 0 {
-			create(t, cl, "t", 1, "segment.bytes", "1048576")
-			create(t, cl, "txn", 1)
+			e2ekit.Create(t, cl, "t", 1, "segment.bytes", "1048576")
+			e2ekit.Create(t, cl, "txn", 1)
 			l = newTxnWorkload(t, []string{b.Addr})
 		} else if at := committed(t, b.Addr, "g"); at != int64(written) {
 			t.Errorf("start %d: the group is at %d, want %d", i, at, written)
 		}
-		produce(t, cl, "t", written, written+each, 2000)
-		requireNumbers(t, read(t, b.Addr, "t"), written+each)
-		testkit.Eventually(t, "the offset is committed", func() bool { return commitOnce(within(t), kadm.NewClient(cl), "g", int64(written+each)) == nil })
+		e2ekit.Produce(t, cl, "t", written, written+each, 2000)
+		e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "t"), written+each)
+		testkit.Eventually(t, "the offset is committed", func() bool { return commitOnce(e2ekit.Within(t), kadm.NewClient(cl), "g", int64(written+each)) == nil })
 		cl.Close()
 		l.awaitRemoval()
 		l.check()
-		abortOneCommitOne(t, b.Addr, uint64(i))
+		e2ekit.AbortOneCommitOne(t, b.Addr, uint64(i))
 		if i < 2 {
 			b.Stop()
 		} else {
@@ -169,30 +152,5 @@ func TestDataMovesBetweenThePreviousReleaseAndThisBuild(t *testing.T) {
 	}
 	if log := b.Log(); strings.Contains(log, "ERROR") || strings.Contains(log, "karst.cluster.level") {
 		t.Error("a broker logged an error, or stumbled over the level")
-	}
-}
-
-// abortOneCommitOne writes the number n in both kinds of transaction, and checks that 0 to n are each committed once.
-func abortOneCommitOne(t *testing.T, addr string, n uint64) {
-	t.Helper()
-	cl := client(t, addr, kgo.TransactionalID("x"), kgo.ConsumeTopics("txn"), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
-	defer cl.Close()
-	for _, end := range []kgo.TransactionEndTry{kgo.TryAbort, kgo.TryCommit} {
-		if err := cl.BeginTransaction(); err != nil {
-			t.Fatal(err)
-		}
-		produce(t, cl, "txn", n, n+1, 20)
-		if err := cl.EndTransaction(within(t), end); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for want := uint64(0); want <= n; want++ {
-		fetches := cl.PollRecords(within(t), 1)
-		if err := fetches.Err(); err != nil {
-			t.Fatal(err)
-		}
-		if got := number(t, fetches.Records()[0].Value); got != want {
-			t.Fatalf("committed record %d is %d", want, got)
-		}
 	}
 }

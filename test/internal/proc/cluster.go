@@ -3,6 +3,7 @@ package proc
 import (
 	"bytes"
 	"cmp"
+	"fmt"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -185,4 +186,20 @@ func DescribeQuorum(t testing.TB, ask func(kmsg.Request) (kmsg.Response, error))
 		voters = append(voters, int(v.ReplicaID))
 	}
 	return int(q.LeaderID), voters
+}
+
+// AwaitKctl runs a command until its output contains the text, whatever its exit status, and returns that output.
+func AwaitKctl(t *testing.T, c *Cluster, text string, args ...string) (out string) {
+	t.Helper()
+	defer func() {
+		if t.Failed() {
+			t.Logf("kctl last said:\n%s", out)
+		}
+	}()
+	testkit.Eventually(t, fmt.Sprintf("kctl %v says %q", args, text), func() bool {
+		stdout, stderr, _ := c.Kctl(args...)
+		out = stdout + strings.Join(strings.Fields(stderr), " ") // errors are wrapped
+		return strings.Contains(out, text)
+	})
+	return out
 }

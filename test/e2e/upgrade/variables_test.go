@@ -1,4 +1,4 @@
-package process
+package upgrade
 
 import (
 	"fmt"
@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -33,13 +34,13 @@ var (
 
 func (want staticValues) check(t *testing.T, b *proc.Broker, id int) {
 	t.Helper()
-	cl := client(t, b.Addr, kgo.SASL(plain.Auth{User: "a", Pass: want.password}.AsMechanism()))
+	cl := e2ekit.Client(t, b.Addr, kgo.SASL(plain.Auth{User: "a", Pass: want.password}.AsMechanism()))
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.Resources = []kmsg.DescribeConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: fmt.Sprint(id),
 		ConfigNames: []string{"log.retention.ms", "log.retention.hours"},
 	}}
-	resp, err := req.RequestWith(within(t), cl.SeedBrokers()[0])
+	resp, err := req.RequestWith(e2ekit.Within(t), cl.SeedBrokers()[0])
 	if err != nil {
 		t.Fatalf("broker %d: %v", id, err)
 	}

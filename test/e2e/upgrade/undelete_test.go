@@ -1,10 +1,11 @@
-package process
+package upgrade
 
 import (
 	"regexp"
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -30,7 +31,7 @@ func TestDeletedTopicsSurviveAnUpgradeAndRollback(t *testing.T) {
 
 	restart(current, 1)
 	c.MustKctl("topic", "delete", "during", "--yes")
-	awaitKctl(t, c, "during", "topic", "list", "--deleted")
+	proc.AwaitKctl(t, c, "during", "topic", "list", "--deleted")
 	_, stderr, status := c.Kctl("topic", "undelete", "during") // the error depends on the controller's release
 	if status == 0 || !regexp.MustCompile(`upgrade\s+all\s+brokers|cluster\s+level\s+7`).MatchString(stderr) {
 		t.Errorf("an undelete during the upgrade: status %d: %s", status, stderr)
@@ -39,14 +40,14 @@ func TestDeletedTopicsSurviveAnUpgradeAndRollback(t *testing.T) {
 	c.MustKctl("topic", "delete", "after", "--yes")
 
 	restart(old, 1, 2, 3)
-	awaitKctl(t, c, "\ncluster level 6\n", "cluster", "status")
-	requireText(t, c.MustKctl("broker", "prune", "1", "--dry-run"), "during", "after")
+	proc.AwaitKctl(t, c, "\ncluster level 6\n", "cluster", "status")
+	e2ekit.RequireText(t, c.MustKctl("broker", "prune", "1", "--dry-run"), "during", "after")
 	c.MustKctl("topic", "create", "after")
 	c.MustKctl("topic", "delete", "after", "--yes")
 
 	restart(current, 1, 2, 3)
 	c.MustKctl("topic", "undelete", "during", "after")
-	awaitKctl(t, c, "\ncluster level 7\n", "cluster", "status")
+	proc.AwaitKctl(t, c, "\ncluster level 7\n", "cluster", "status")
 	if got := c.MustKctl("consume", "during", "-s", "start", "--exit"); got != "1\n2\n3\n4\n5\n" {
 		t.Errorf("the topic that was deleted during the upgrade has %q", got)
 	}

@@ -1,4 +1,4 @@
-package process
+package upgrade
 
 import (
 	"crypto/sha256"
@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -29,7 +30,7 @@ func awaitMetadataJournal(b *proc.Broker) {
 func hashFiles(t *testing.T, dir string) map[string][sha256.Size]byte {
 	t.Helper()
 	hashes := map[string][sha256.Size]byte{}
-	noErrors(t, filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+	e2ekit.NoError(t, filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() || strings.HasSuffix(path, ".lock") {
 			return err
 		}
@@ -45,14 +46,14 @@ func requireJournalRejected(t *testing.T, b *proc.Broker, released string) {
 	t.Helper()
 	before := hashFiles(t, b.Data)
 	b.SetBinary(released)
-	requireText(t, b.ExpectStartFailure(), journalAdvice)
+	e2ekit.RequireText(t, b.ExpectStartFailure(), journalAdvice)
 	for _, mode := range []string{"--yes", "--dry-run", "--forget-cluster --yes"} {
 		args := append(strings.Fields("cluster recover "+mode), "--data", b.Data)
 		out, err := exec.Command(released, args...).CombinedOutput()
 		if err == nil {
 			t.Errorf("cluster recover %s has succeeded", mode)
 		}
-		requireText(t, string(out), journalAdvice)
+		e2ekit.RequireText(t, string(out), journalAdvice)
 	}
 	if d := cmp.Diff(before, hashFiles(t, b.Data)); d != "" {
 		t.Errorf("the release has changed the data directory:\n%s", d)
@@ -66,9 +67,9 @@ func TestPreviousReleaseRejectsTheMetadataJournalUntilACleanShutdown(t *testing.
 	b := proc.New(t, proc.Options{})
 	b.Start()
 	awaitMetadataJournal(b)
-	cl := client(t, b.Addr)
-	create(t, cl, "t", 1)
-	produce(t, cl, "t", 0, 10, 10)
+	cl := e2ekit.Client(t, b.Addr)
+	e2ekit.Create(t, cl, "t", 1)
+	e2ekit.Produce(t, cl, "t", 0, 10, 10)
 	b.Kill()
 	requireJournalRejected(t, b, released)
 
@@ -76,7 +77,7 @@ func TestPreviousReleaseRejectsTheMetadataJournalUntilACleanShutdown(t *testing.
 	b.Stop()
 	b.SetBinary(released)
 	b.Start()
-	requireNumbers(t, read(t, b.Addr, "t"), 10)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "t"), 10)
 }
 
 func TestClusterRollsBackToThePreviousReleaseAfterACrash(t *testing.T) {
@@ -87,12 +88,12 @@ func TestClusterRollsBackToThePreviousReleaseAfterACrash(t *testing.T) {
 	for _, b := range c.Brokers {
 		awaitMetadataJournal(b)
 	}
-	cl := client(t, c.Brokers[0].Addr)
+	cl := e2ekit.Client(t, c.Brokers[0].Addr)
 	c.MustKctl("topic", "create", "newest", "--partitions", "1")
-	produce(t, cl, "newest", 0, 10, 10)
+	e2ekit.Produce(t, cl, "newest", 0, 10, 10)
 	c.MustKctl("topic", "create", "busy", "--partitions", "1")
 	for _, b := range c.Brokers {
-		b.AwaitJournal(func() { produce(t, cl, "busy", 0, 1, 10) })
+		b.AwaitJournal(func() { e2ekit.Produce(t, cl, "busy", 0, 1, 10) })
 	}
 	c.Kill()
 	for _, b := range c.Brokers {
@@ -107,5 +108,5 @@ func TestClusterRollsBackToThePreviousReleaseAfterACrash(t *testing.T) {
 	}
 	c.SetBinary(released)
 	c.Start()
-	requireNumbers(t, read(t, c.Brokers[0].Addr, "newest"), 10)
+	e2ekit.RequireNumbers(t, e2ekit.Read(t, c.Brokers[0].Addr, "newest"), 10)
 }

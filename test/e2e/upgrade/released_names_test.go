@@ -1,4 +1,4 @@
-package process
+package upgrade
 
 import (
 	"io"
@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -19,7 +20,7 @@ func TestReleasedNamesStillExist(t *testing.T) {
 	testkit.SlowParallel(t)
 	old, current := namesOf(t, proc.PreviousRelease(t)), namesOf(t, proc.Binary(t))
 	page, err := os.ReadFile("../../../docs/findings.md") // generated from the current checks
-	noErrors(t, err)
+	e2ekit.NoError(t, err)
 	for _, m := range findingRow.FindAllStringSubmatch(string(page), -1) {
 		current["finding "+m[1]] = true
 	}
@@ -64,7 +65,7 @@ func namesOf(t *testing.T, binary string) map[string]bool {
 	defer b.Kill()
 	home := t.TempDir()
 	output := func(args ...string) string {
-		cmd := exec.CommandContext(within(t), binary, args...)
+		cmd := exec.CommandContext(e2ekit.Within(t), binary, args...)
 		cmd.Dir, cmd.Env = home, []string{"HOME=" + home, "COLUMNS=1000", "KCTL_BOOTSTRAP_SERVER=" + b.Addr}
 		out, _ := cmd.Output() // a failure shows as missing names
 		return string(out)
@@ -105,7 +106,7 @@ func namesOf(t *testing.T, binary string) map[string]bool {
 func metricsAfterUse(t *testing.T, c *proc.Cluster) string {
 	b := c.Broker(1)
 	c.MustKctl("topic", "create", "txn")
-	abortOneCommitOne(t, b.Addr, 0)
+	e2ekit.AbortOneCommitOne(t, b.Addr, 0)
 	c.MustKctl("consume", "txn", "-g", "g", "-s", "start", "-n", "1")
 	var text string
 	b.Await("measure the group", func() bool { // a scrape may get a measurement from before it

@@ -1,10 +1,12 @@
-package process
+package manual
 
 import (
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/karstlog/karst/test/internal/e2ekit"
 )
 
 // TestCDCPage follows docs/cdc.md. While the table changes, it then restarts every broker, kills one,
@@ -37,7 +39,7 @@ func TestCDCPage(t *testing.T) {
 	}
 	failures := shellBlocks(s.section("cdc.md", "Detect and restart a failed task"))
 	checkTasks, restartTask, showSlot := failures[0], failures[1], failures[2]
-	requireText(t, s.sh(showSlot), "reserved")
+	e2ekit.RequireText(t, s.sh(showSlot), "reserved")
 
 	s.awaitHeartbeat()
 	s.requireNothingDenied()

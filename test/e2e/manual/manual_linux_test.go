@@ -1,4 +1,4 @@
-package process
+package manual
 
 import (
 	"os"
@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/karstlog/karst/test/internal/e2ekit"
 )
 
 // A pager would show the pages' comments, and the comments for tests contain commands that delete a
@@ -19,12 +21,12 @@ func TestInstalledManualOmitsOnlyTheComments(t *testing.T) {
 		t.Fatalf("%v\n%s", err, printedText)
 	}
 	pages, err := filepath.Glob("../../../docs/*.md")
-	noErrors(t, err)
+	e2ekit.NoError(t, err)
 	comments := regexp.MustCompile(`(?ms)^<!--.*?-->`)
 	for _, page := range append(pages, "../../../README.md") {
 		source, first := os.ReadFile(page)
 		installed, second := os.ReadFile(filepath.Join(dir, strings.TrimPrefix(page, "../../../")))
-		noErrors(t, first, second)
+		e2ekit.NoError(t, first, second)
 		want := strings.Fields(comments.ReplaceAllString(string(source), ""))
 		if strings.Contains(string(installed), "<!-- staging") || !slices.Equal(strings.Fields(string(installed)), want) {
 			t.Errorf("the installed copy of %s is not its text without the comments", page)

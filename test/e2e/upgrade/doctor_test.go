@@ -1,4 +1,4 @@
-package process
+package upgrade
 
 import (
 	"os"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/util/groupoffsets"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -27,20 +28,13 @@ func releasedBroker(t *testing.T, settings ...string) (*proc.Cluster, *proc.Brok
 	return c, c.Broker(1)
 }
 
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // The markers of a committed transaction are lost, as in a power loss just after EndTxn.
 func TestDoctorReportsTransactionsThatAReleaseLeftHanging(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, b := releasedBroker(t, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
 	c.Start()
 	c.MustKctl("topic", "create", "in", "out")
-	produce(t, client(t, b.Addr), "in", 0, 1, 20)
+	e2ekit.Produce(t, e2ekit.Client(t, b.Addr), "in", 0, 1, 20)
 	logs, before := filepath.Join(b.Data, "log"), t.TempDir()
 	copyLogs := func() {
 		testkit.Eventually(t, "the logs are copied", func() bool { // a temporary file can disappear meanwhile
@@ -49,18 +43,18 @@ func TestDoctorReportsTransactionsThatAReleaseLeftHanging(t *testing.T) {
 	}
 	session, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(b.Addr), kgo.TransactionalID("tx"), kgo.ConsumerGroup("g"),
 		kgo.ConsumeTopics("in"), kgo.WithHooks(beforeEndTxn(copyLogs)))
-	noError(t, err)
-	noError(t, session.PollFetches(within(t)).Err())
-	noError(t, session.Begin())
-	produce(t, session.Client(), "out", 0, 1, 20)
-	if committed, err := session.End(within(t), kgo.TryCommit); err != nil || !committed {
+	e2ekit.NoError(t, err)
+	e2ekit.NoError(t, session.PollFetches(e2ekit.Within(t)).Err())
+	e2ekit.NoError(t, session.Begin())
+	e2ekit.Produce(t, session.Client(), "out", 0, 1, 20)
+	if committed, err := session.End(e2ekit.Within(t), kgo.TryCommit); err != nil || !committed {
 		t.Fatal(committed, err)
 	}
 	session.Close()
-	awaitKctl(t, c, "CompleteCommit", "txn", "describe", "tx")
+	proc.AwaitKctl(t, c, "CompleteCommit", "txn", "describe", "tx")
 	b.Kill()
-	noError(t, os.RemoveAll(logs))
-	noError(t, os.CopyFS(logs, os.DirFS(before)))
+	e2ekit.NoError(t, os.RemoveAll(logs))
+	e2ekit.NoError(t, os.CopyFS(logs, os.DirFS(before)))
 	b.Start()
 
 	// This build writes the markers itself while the metadata log has the decision. A snapshot of
@@ -71,7 +65,7 @@ func TestDoctorReportsTransactionsThatAReleaseLeftHanging(t *testing.T) {
 	const only = "--only=hanging-transaction"
 	c.AwaitHealth()
 	doctor, _, status := c.Kctl("doctor", only)
-	requireText(t, doctor, "out-0", "__consumer_offsets-0", "the coordinator committed the transaction")
+	e2ekit.RequireText(t, doctor, "out-0", "__consumer_offsets-0", "the coordinator committed the transaction")
 	if status != 10 || strings.Contains(doctor, "abort") {
 		t.Errorf("status %d:\n%s", status, doctor)
 	}
@@ -79,11 +73,11 @@ func TestDoctorReportsTransactionsThatAReleaseLeftHanging(t *testing.T) {
 		t.Fatal("an acknowledged commit was aborted:", printedText)
 	}
 	c.ApplyDoctorFix("hanging-transaction")
-	if got := read(t, b.Addr, "out", kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()); got[0].Attrs.IsControl() {
+	if got := e2ekit.Read(t, b.Addr, "out", kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()); got[0].Attrs.IsControl() {
 		t.Error("the committed record is not delivered")
 	}
-	admin := kadm.NewClient(client(t, b.Addr))
-	if got, err := groupoffsets.Fetch(within(t), admin, "g"); err != nil || got["in"][0].At != 1 {
+	admin := kadm.NewClient(e2ekit.Client(t, b.Addr))
+	if got, err := groupoffsets.Fetch(e2ekit.Within(t), admin, "g"); err != nil || got["in"][0].At != 1 {
 		t.Errorf("the group's offsets: %v, %v", got, err)
 	}
 }
@@ -99,23 +93,23 @@ func (f beforeEndTxn) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ 
 
 func TestDoctorReportsWhatAReleaseImportedAndStored(t *testing.T) {
 	testkit.SlowParallel(t)
-	logs := unpack(t, "../../../storage/testdata/kafka-4.4-logdir.tgz")
-	noError(t, os.RemoveAll(filepath.Join(logs, "__cluster_metadata-0"))) // as with ZooKeeper
+	logs := e2ekit.Unpack(t, "../../../storage/testdata/kafka-4.4-logdir.tgz")
+	e2ekit.NoError(t, os.RemoveAll(filepath.Join(logs, "__cluster_metadata-0"))) // as with ZooKeeper
 	c, b := releasedBroker(t, "log.dirs="+logs, "log.retention.ms=-1", "log.retention.bytes=1073741824",
 		"log.cleaner.backoff.ms=6M")
 	b.SetFlags("--bootstrap", "--import")
 	c.Start()
-	_, err := kadm.NewClient(client(t, b.Addr)).CreateTopic(within(t), 1, 1,
+	_, err := kadm.NewClient(e2ekit.Client(t, b.Addr)).CreateTopic(e2ekit.Within(t), 1, 1,
 		map[string]*string{"max.message.bytes": new("0")}, "own")
-	noError(t, err)
+	e2ekit.NoError(t, err)
 	c.Upgrade()
 
-	settings := awaitKctl(t, c, "topic own max.message.bytes", "doctor", "--only=setting-outdated")
-	requireText(t, settings, "broker 1 log.cleaner.backoff.ms")
-	policies := awaitKctl(t, c, "an older version of Karst imported the topic", "doctor", "--only=policy-unknown", "-o", "wide")
+	settings := proc.AwaitKctl(t, c, "topic own max.message.bytes", "doctor", "--only=setting-outdated")
+	e2ekit.RequireText(t, settings, "broker 1 log.cleaner.backoff.ms")
+	policies := proc.AwaitKctl(t, c, "an older version of Karst imported the topic", "doctor", "--only=policy-unknown", "-o", "wide")
 	if !regexp.MustCompile(`policy-unknown +plain `).MatchString(policies) || strings.Contains(policies, " own ") {
 		t.Errorf("want the imported topics only:\n%s", policies)
 	}
 	c.ApplyDoctorFix("policy-unknown")
-	requireText(t, c.MustKctl("config", "get", "topic", "plain", "retention.bytes"), "-1")
+	e2ekit.RequireText(t, c.MustKctl("config", "get", "topic", "plain", "retention.bytes"), "-1")
 }

@@ -1,6 +1,6 @@
 //go:build ostest
 
-package process
+package manual
 
 import (
 	"bytes"
@@ -19,6 +19,7 @@ import (
 
 	"github.com/karstlog/karst/internal/archive/objstore/objstoretest/s3test"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 	"github.com/karstlog/karst/test/internal/workload"
 )
@@ -167,7 +168,7 @@ func (p *packageSite) requireFailure(script, reason string) {
 	if err == nil {
 		p.t.Fatalf("%s has succeeded:\n%s", script, printedText)
 	}
-	requireText(p.t, printedText, reason)
+	e2ekit.RequireText(p.t, printedText, reason)
 }
 
 // requireWrongFilesRejected sends a running broker the files that a mistake or a lost directory
@@ -230,14 +231,14 @@ func (p *packageSite) makeOldPackage(kctl string) {
 // because it waits for a kilobyte of input.
 func (p *packageSite) startLoad() {
 	p.sh("ssh k1 grep -x 127.0.1.1.k1 /etc/hosts; kctl topic create load kcat -p 6")
-	requireText(p.t, p.get("https://k1:9644/topics"), "401")
+	e2ekit.RequireText(p.t, p.get("https://k1:9644/topics"), "401")
 	p.sh(`printf '%s\n' bootstrap.servers=k1:9092,k2:9092,k3:9092 security.protocol=SASL_SSL ssl.ca.location=certs/ca.pem \
 			sasl.mechanism=SCRAM-SHA-512 sasl.username=admin sasl.password=$(<admin.pw) >kcat.conf
 		numbers() { n=0; until [ -e stop ]; do printf '%-1024d\n' $((++n)); sleep 0.05; done; echo $n >sent; }
 		(set +e; numbers | kcat -F kcat.conf -P -E -t kcat -X enable.idempotence=true; echo $? >status) &>kcat.log &`)
 	seeds := &proc.Cluster{Brokers: []*proc.Broker{{Addr: "k1:9092"}, {Addr: "k2:9092"}, {Addr: "k3:9092"}}}
-	p.load = drive(p.t, seeds, "load", 6, 20, p.authOptions("admin")...)
-	p.read = followInGroup(p.t, "load", append(p.authOptions("admin"), kgo.SeedBrokers(seeds.Bootstrap()...))...)
+	p.load = e2ekit.Drive(p.t, seeds, "load", 6, 20, p.authOptions("admin")...)
+	p.read = e2ekit.FollowInGroup(p.t, "load", append(p.authOptions("admin"), kgo.SeedBrokers(seeds.Bootstrap()...))...)
 	p.load.AwaitAcks(20)
 }
 
@@ -298,7 +299,7 @@ func (p *packageSite) replaceDisk() {
 func (p *packageSite) startAlone() {
 	p.sh(`ssh k4 'cat >package.deb && sudo apt-get install -y ./package.deb' <$PACKAGE
 		ssh k4 'sudo systemctl enable --now karst && kctl topic create alone -p 1 && echo mine | kctl produce alone'`)
-	requireText(p.t, p.sh(on("k4", `sudo systemctl stop karst && umask 077 &&
+	e2ekit.RequireText(p.t, p.sh(on("k4", `sudo systemctl stop karst && umask 077 &&
 		printf X | sudo dd of=/var/lib/karst/log/alone-0/00000000000000000000.log bs=1 seek=68 conv=notrunc &&
 		sudo kctl storage repair --data /var/lib/karst --yes && sudo systemctl start karst &&
 		echo again | kctl produce alone`)), "1 corrupt region discarded")

@@ -1,4 +1,4 @@
-package process
+package upgrade
 
 import (
 	"strings"
@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -17,9 +18,9 @@ func TestGroupsOfAReleaseKeepTheirLostRecords(t *testing.T) {
 	c.SetBinary(proc.Release(t, "0.6.0"))
 	c.Start()
 	c.MustKctl("topic", "create", "t", "-p", "1")
-	producer := plainClient(t, c)
+	producer := e2ekit.PlainClient(t, c)
 	for range 9 {
-		noError(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr())
+		e2ekit.NoError(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr())
 	}
 	for group, noun := range map[string]string{"classic": "group", "consumer": "group", "share": "share-group"} {
 		c.MustKctl(noun, "reset", group, "--to", "start", "--topic", "t", "--allow-new-topics", "--yes")
@@ -27,14 +28,14 @@ func TestGroupsOfAReleaseKeepTheirLostRecords(t *testing.T) {
 	c.MustKctl("topic", "trim", "t", "--before-offset", "8", "--yes")
 	c.MustKctl("consume", "t", "-g", "classic", "-s", "start", "-n", "1")
 	c.MustKctl("share-group", "work", "share", "--topic", "t", "-n", "1", "true")
-	consumer := plainClient(t, c, kgo.ConsumeTopics("t"), kgo.ConsumerGroup("consumer"), kgo.ServerSideBalancer())
+	consumer := e2ekit.PlainClient(t, c, kgo.ConsumeTopics("t"), kgo.ConsumerGroup("consumer"), kgo.ServerSideBalancer())
 	testkit.Eventually(t, "a record is read", func() bool { return consumer.PollFetches(t.Context()).NumRecords() > 0 })
-	noError(t, consumer.CommitUncommittedOffsets(t.Context()))
+	e2ekit.NoError(t, consumer.CommitUncommittedOffsets(t.Context()))
 	consumer.Close()
 
 	c.Upgrade()
 	for _, group := range []string{"classic", "consumer", "share"} {
 		printedText := strings.Join(strings.Fields(c.MustKctl("group", "describe", group)), " ")
-		requireText(t, printedText, "8 records, deleted before being", group+" "+group+" Empty", "t 0 9 9 0")
+		e2ekit.RequireText(t, printedText, "8 records, deleted before being", group+" "+group+" Empty", "t 0 9 9 0")
 	}
 }

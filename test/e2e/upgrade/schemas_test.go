@@ -1,4 +1,4 @@
-package process
+package upgrade
 
 import (
 	"fmt"
@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -25,7 +26,9 @@ func TestSchemasOfTheReleaseKeepTheirIDs(t *testing.T) {
 	c.SetBinary(released)
 	c.Start()
 	b := c.Broker(1)
-	call := func(method, uri, body string) string { return awaitRegistry(t, b, http.StatusOK, method, uri, body) }
+	call := func(method, uri, body string) string {
+		return e2ekit.AwaitRegistry(t, b, http.StatusOK, method, uri, body)
+	}
 	const proto3 = `syntax = "proto3"; `
 	const event = proto3 + `message Event { map<string, string> labels = 1; /* } */ oneof o { bool b = 2; }
 		message Paid { string order = 1; } message Refunded { string order = 1; } }`
@@ -73,7 +76,7 @@ func TestSchemasOfTheReleaseKeepTheirIDs(t *testing.T) {
 	after := registerAll()
 	// The only difference is that the response for the event has a warning.
 	warning := regexp.MustCompile(`,"warnings":\["[^"]*Python[^"]*Event\.Paid[^"]*"\]`).FindString(after)
-	requireText(t, warning, "Event.Paid")
+	e2ekit.RequireText(t, warning, "Event.Paid")
 	if after = strings.Replace(after, warning, "", 1); after != before {
 		t.Errorf("the registry responds with\n%s\ninstead of\n%s", after, before)
 	}

@@ -1,4 +1,4 @@
-package process
+package manual
 
 import (
 	"crypto/tls"
@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 )
 
 // trust is the TLS configuration of a client that has the guide's ca.pem.
@@ -91,7 +92,7 @@ func TestSecurityGuide(t *testing.T) {
 		s.sh("echo hello | HOME=/run kctl produce alerts -b k2:9092 --command-config client") // without the profile
 	}
 	s.sh(fmt.Sprintf(`test "$(kctl consume alerts billing -s start --exit | wc -l)" = %d`, 1+len(clients)))
-	requireText(t, s.get("https://k2:9644/topics"), "401")
+	e2ekit.RequireText(t, s.get("https://k2:9644/topics"), "401")
 	s.sh(`for k in k1 k2 k3; do test -z "$(ssh $k find /etc /var/lib -name '"*ca.key"')"; done`)
 
 	s.sh("kctl topic create load -p 3 -r 3; cp -r certs before")
@@ -100,7 +101,7 @@ func TestSecurityGuide(t *testing.T) {
 	s.follow(rotation, func(block string) {
 		d.AwaitAcks(20)
 		if strings.Contains(block, "rotate ca add") { // a step waits until the previous one's files are copied
-			requireText(t, s.sh("cp -r certs early; kctl cluster rotate ca add --dir early\n"+
+			e2ekit.RequireText(t, s.sh("cp -r certs early; kctl cluster rotate ca add --dir early\n"+
 				"if kctl cluster rotate ca use --dir early --timeout 2s; then exit 1; fi; test -e early/*.next"), "broker")
 		}
 	})
@@ -127,7 +128,7 @@ func TestSecurityGuide(t *testing.T) {
 // greetClusterPort presents a certificate, sends an invalid stream type, and returns the resulting
 // error.
 func (s *site) greetClusterPort(host string, pair tls.Certificate) error {
-	c, err := s.dial(within(s.t), "tcp", host+":9093")
+	c, err := s.dial(e2ekit.Within(s.t), "tcp", host+":9093")
 	s.check(err)
 	defer func() { _ = c.Close() }() // the broker has closed it
 	roots := x509.NewCertPool()
@@ -155,7 +156,7 @@ func TestSecuringARunningCluster(t *testing.T) {
 	s.sh("kctl cluster health -b k1:9092 --wait --brokers 3; kctl topic create -b k1:9092 plain secure logs -p 3 -r 3")
 	testkit.Eventually(t, "k3 is ready", func() bool { return strings.HasPrefix(s.get("http://k3:9644/readyz"), "200") })
 	d, finish := s.load("plain", "9092", s.dialer(nil))
-	read := followInGroup(t, "plain", s.dialer(nil), kgo.SeedBrokers("k1:9092", "k2:9092"))
+	read := e2ekit.FollowInGroup(t, "plain", s.dialer(nil), kgo.SeedBrokers("k1:9092", "k2:9092"))
 	served, stop := s.httpClients("http", "k1", "k2", "k3")
 	move := func(scheme string, hosts ...string) {
 		stop()
@@ -176,17 +177,17 @@ func TestSecuringARunningCluster(t *testing.T) {
 			finish()
 			read(d.Acknowledged())
 			d, finish = s.load("secure", "9094", s.authOptions("admin")...)
-			read = followInGroup(t, "secure", append(s.authOptions("admin"), kgo.SeedBrokers("k1:9094", "k2:9094"))...)
+			read = e2ekit.FollowInGroup(t, "secure", append(s.authOptions("admin"), kgo.SeedBrokers("k1:9094", "k2:9094"))...)
 		}
 	})
 	finish()
 	read(d.Acknowledged())
-	if c, err := s.dial(within(t), "tcp", "k1:9092"); err == nil {
+	if c, err := s.dial(e2ekit.Within(t), "tcp", "k1:9092"); err == nil {
 		t.Errorf("the plain listener is still open: %v", c.Close())
 	}
 	served()
 	for _, page := range []string{"9644/topics", "8081/subjects", "8082/v1/topics"} {
-		requireText(t, s.get("https://k3:"+page), "401")
+		e2ekit.RequireText(t, s.get("https://k3:"+page), "401")
 	}
-	requireText(t, s.sh("kctl doctor --security"), "nothing to do")
+	e2ekit.RequireText(t, s.sh("kctl doctor --security"), "nothing to do")
 }

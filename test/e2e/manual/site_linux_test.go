@@ -1,4 +1,4 @@
-package process
+package manual
 
 import (
 	"bufio"
@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 	"github.com/karstlog/karst/test/internal/workload"
 )
@@ -276,7 +277,7 @@ func (s *site) load(topic, port string, opts ...kgo.Opt) (d *workload.Load, fini
 	for _, host := range []string{"k1", "k2", "k3"} {
 		c.Brokers = append(c.Brokers, &proc.Broker{Addr: host + ":" + port})
 	}
-	d = drive(s.t, c, topic, 3, 200, opts...)
+	d = e2ekit.Drive(s.t, c, topic, 3, 200, opts...)
 	d.AwaitAcks(20)
 	return d, func() {
 		s.t.Helper()

@@ -1,4 +1,4 @@
-package process
+package manual
 
 import (
 	"os"
@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -127,6 +128,6 @@ func TestWrongCertificateDoesNotTakeARunningClusterDown(t *testing.T) {
 		s.sh("ssh " + host + " systemctl stop karst")
 		s.startService(host, append(s.clusterTLS(host, "other"), "karst.cluster.tls=allow")...)
 		s.sh("kctl cluster health --wait --brokers 3")
-		requireText(t, s.log(host), "the cluster port remains unencrypted")
+		e2ekit.RequireText(t, s.log(host), "the cluster port remains unencrypted")
 	}
 }
