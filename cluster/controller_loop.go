@@ -34,7 +34,7 @@ type controllerLoop struct {
 	log            *metadataLog
 	quorum         *quorum.Quorum
 	member         *Member
-	liveness       *liveness // Member updates it from heartbeats and gossip
+	liveness       *liveness // updated by Member from heartbeats and gossip
 	peers          Peers
 	quorumRemovals quorumRemovalQueue
 	config         *config.Broker

@@ -28,7 +28,7 @@ type liveness struct {
 type brokerProgress struct {
 	from  metadata.Member
 	level metadata.Level // the highest cluster level that the broker supports
-	index uint64         // the last index of the metadata log that it has applied
+	index uint64         // the last metadata log index that the broker has applied
 	at    time.Time
 }
 

@@ -27,7 +27,7 @@ type Call struct {
 
 	body        []byte
 	frame       atomic.Pointer[buffer] // held until the body is released
-	request     any                    // as decoded; a recycler goes back to its pool
+	request     any                    // the decoded request; a recycler is returned to its pool
 	annotations atomic.Pointer[callAnnotations]
 
 	throttle  time.Duration
@@ -39,7 +39,7 @@ type Call struct {
 	done      bool          // the call is complete; guarded by replies.mu
 	next      *Call         // the next call in the connection's replies queue
 	out       *ResponseBody // nil: nothing is sent
-	charged   int           // bytes charged to the connection's backlog, under the same lock
+	charged   int           // bytes charged to the connection's backlog; guarded by replies.mu
 }
 
 // recycler is a pooled decoded request.
@@ -50,7 +50,7 @@ type ConnInfo struct {
 	ID            uint64 // unique in this process
 	Listener      string
 	Remote, Local netip.AddrPort
-	ClientName    string // client.software.name as ApiVersions v3+ gave it (KIP-511), "" before
+	ClientName    string // client.software.name from ApiVersions v3+ (KIP-511); "" until then
 	ClientVersion string
 }
 

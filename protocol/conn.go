@@ -56,7 +56,7 @@ type conn struct {
 	relayed bool        // see Server.ServeAs
 
 	ending sync.Once
-	reason error // why it ended; set once, before cancel
+	reason error // why the connection ended; set once, before cancel
 }
 
 func newConn(ctx context.Context, s *Server, l *listener, nc net.Conn) *conn {

@@ -81,7 +81,7 @@ type FetchResponse struct {
 	Committed    bool  // idle partitions have an empty list of aborted transactions, not a null one
 	Topics       []FetchTopicResult
 	Endpoints    []Endpoint         // v16+: addresses of the leaders that the results name
-	Pipelining   ResponsePipelining // Karst's own tag, sent instead of Endpoints if it is set
+	Pipelining   ResponsePipelining // a Karst-specific tag; if set, it is sent instead of Endpoints
 }
 
 // FetchTopicResult holds the results of a topic, which is identified by name or id, as in the
@@ -97,7 +97,7 @@ type FetchTopicResult struct {
 // without a session gets one for nearly every partition in every response.
 type IdlePartition struct {
 	Index int32
-	After int32 // how many of the topic's Partitions are sent before it
+	After int32 // how many of the topic's Partitions precede this entry
 
 	HighWatermark, StableOffset, LogStart int64
 }

@@ -43,7 +43,7 @@ const MaxPipelinedFetches = 32
 type RequestPipelining struct {
 	Set     bool
 	Bulk    bool  // this is the session's second connection
-	Handled int64 // responses on this connection that the follower had handled before it sent this
+	Handled int64 // responses on this connection that the follower handled before this request
 }
 
 // ResponsePipelining orders the responses on the two connections of a follower's session. It is

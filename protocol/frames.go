@@ -44,7 +44,7 @@ type frameReader struct {
 
 	buf   *buffer // nil between requests
 	r, w  int     // buf.bytes[r:w] has been received and not yet consumed
-	end   int     // reads stop here: at the end of buf, or of the one frame that it was taken for
+	end   int     // reads stop here: at the end of buf, or of the single frame that buf was allocated for
 	large bool    // the last request was larger than a chunk
 
 	taken   atomic.Bool // the connection's small allowance buffer is in use

@@ -13,7 +13,7 @@ import (
 // means no limit.
 type ConnectionLimits struct {
 	Max      int                // for the whole server (max.connections)
-	MaxPerIP int                // from one address (max.connections.per.ip); -1: only those of PerIP
+	MaxPerIP int                // per address (max.connections.per.ip); -1 allows only the addresses in PerIP
 	PerIP    map[netip.Addr]int // instead of MaxPerIP, for these (max.connections.per.ip.overrides)
 
 	PerListener map[string]int // in addition to Max, by name (listener.name.NAME.max.connections)

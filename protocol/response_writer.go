@@ -32,7 +32,7 @@ const (
 // responseWriter writes responses to the socket, combining as many as possible in one write.
 type responseWriter struct {
 	nc  net.Conn        // a bare *net.TCPConn for sendfile to work
-	raw syscall.RawConn // of nc; nil if it is something else
+	raw syscall.RawConn // the raw socket of nc, or nil if nc has none
 	tls *tlsSocket      // below nc; nil for plain text
 
 	buffers *memory.Pool

@@ -46,7 +46,7 @@ type saslSession struct {
 	maxLifetime time.Duration
 	clientID    string
 	headerless  bool       // handshake v0: messages come without request headers
-	failure     *AuthError // reported; the client learns of it with its next message
+	failure     *AuthError // already reported; returned in response to the client's next message
 
 	closing bool // close the connection after the next response
 }

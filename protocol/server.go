@@ -43,11 +43,11 @@ type ServerOptions struct {
 
 	MaxFrameBytes int           // of one request
 	MemoryBudget  int64         // bytes of all frames together, if Memory is nil; a larger frame is read alone
-	MaxInFlight   int           // pending requests of one connection; at the limit its socket is not read
+	MaxInFlight   int           // pending requests per connection; at the limit, the socket is not read
 	IdleTimeout   time.Duration // without a request, none in flight
 	StallTimeout  time.Duration // for progress on a partial frame, and on a response while memory is short
 
-	Memory  *memory.Budget   // shared with the broker's other parts; nil: one of its own
+	Memory  *memory.Budget   // shared with the rest of the broker; if nil, the server creates a budget
 	Preauth *preauth.Limiter // shared like Memory; limits the unauthenticated connections
 
 	MaxConnections      int

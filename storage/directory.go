@@ -51,7 +51,7 @@ type directory struct {
 	loggedNoBallast bool
 	// loggedFull is the disk-full state that was last logged. Only measureSpace uses it.
 	loggedFull bool
-	measuredAt time.Time // only measureSpace uses it
+	measuredAt time.Time // used only by measureSpace
 
 	wakeCleaner chan struct{}
 

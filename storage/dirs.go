@@ -53,7 +53,7 @@ type env struct {
 type FoundLog struct {
 	files.TopicPartition
 	TopicID    uuid.UUID // zero if partition.metadata is missing or corrupt
-	Dir        string    // path of the log directory that holds it
+	Dir        string    // path of the log directory that holds the partition
 	Start, End int64     // from the clean shutdown marker or the checkpoints; End is -1 if unknown
 }
 
@@ -61,13 +61,13 @@ type FoundLog struct {
 type DirInfo struct {
 	Path          string
 	ID            uuid.UUID
-	Device        string // identifies its file system; empty when unknown
+	Device        string // identifies the directory's file system; empty if unknown
 	Err           error  // why the directory is offline; nil if it is online
 	Total, Usable int64  // bytes of the file system, in which retained logs count as free; -1 when unknown
 	StrayBytes    int64  // the total size of the stray logs
 	BytesToFree   int64  // the bytes that must be freed before producers can write
 	Reserve       int64  // the bytes that producers must leave free
-	Cordoned      bool   // it gets no new logs; only Describe sets this
+	Cordoned      bool   // the directory gets no new logs; set only by Describe
 	Logs          []LogInfo
 }
 

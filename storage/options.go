@@ -61,7 +61,7 @@ type DirsOptions struct {
 	SharedSyncThreshold   int
 	SyncWorkers           int           // concurrent syncs per directory, for small and large syncs separately; 0 is 8
 	RetentionInterval     time.Duration // log.retention.check.interval.ms; 0 is 5 minutes
-	HighWatermarkInterval time.Duration // replica.high.watermark.checkpoint.interval.ms; 0 is 5 s. Log starts are written with it
+	HighWatermarkInterval time.Duration // replica.high.watermark.checkpoint.interval.ms, also for log start offsets; 0 is 5 s
 	RecoveryPointInterval time.Duration // log.flush.offset.checkpoint.interval.ms; 0 is 1 minute
 	StrayTTL              time.Duration // how long a stray log is kept; 0 is 7 days
 	DirsLimits

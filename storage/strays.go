@@ -32,7 +32,7 @@ const strayFile = "karst.stray"
 // StrayLog is a log that was quarantined instead of being deleted.
 type StrayLog struct {
 	files.TopicPartition           // a very long topic name is truncated
-	TopicID              uuid.UUID // zero if it is not known
+	TopicID              uuid.UUID // zero if unknown
 	Path                 string
 	Bytes                int64
 	ExpiresIn            time.Duration // time until the log expires

@@ -31,7 +31,7 @@ type journalScheduler struct {
 	mu struct {
 		sync.Mutex
 		waiting []*slot
-		awaited bool // a caller waits for one of those logs
+		awaited bool // a caller is waiting for the sync of a queued log
 	}
 }
 

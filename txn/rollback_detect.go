@@ -71,7 +71,7 @@ func OutcomeRecoveryOfOngoing(t *metadata.Txn) OutcomeRecovery {
 // RolledBackID is a transactional id whose state in partition logs is newer than its state in the
 // metadata.
 type RolledBackID struct {
-	Txn           *metadata.Txn // its state when the rollback was detected
+	Txn           *metadata.Txn // the id's state when the rollback was detected
 	LastUsedEpoch int16         // see ProducerView.UsedEpoch
 	Commit        bool          // Txn is ongoing, and a marker shows that it was committed
 }

@@ -54,7 +54,7 @@ type MarkerEvidence struct {
 	At           metadata.TxnPartition
 	Bumped       OutcomeSet // of the marker that ended the epoch's records by bumping the epoch
 	HasRevisions bool       // the epoch has version 0 markers, which carry a revision
-	Between      OutcomeSet // of those between the query's revisions, unless older than the records
+	Between      OutcomeSet // of the markers between the query's revisions, unless older than the records
 	Next         OutcomeSet // of the first such marker after KnownRevision
 }
 

@@ -103,7 +103,7 @@ type Producer struct {
 // Decision is the result of a rule. At most one of Command, NeedID and Wait is set. If none is,
 // Response is final.
 type Decision struct {
-	Command     metadata.Command // propose it; Response is then final unless DecideAgain or a conflict
+	Command     metadata.Command // to be proposed; Response is then final unless DecideAgain or a conflict
 	NeedID      bool             // decide again with an unused producer id
 	Wait        bool             // a transaction is being completed: decide again when it is over
 	DecideAgain bool             // once the command is applied, decide again

@@ -20,7 +20,7 @@ const membershipFileName = "cluster.json"
 // other broker learns of it.
 type Membership struct {
 	Directory uuid.UUID         // the data directory's id, generated at the first startup
-	ClusterID uuid.UUID         // zero: it belongs to none yet
+	ClusterID uuid.UUID         // zero if the directory belongs to no cluster yet
 	Node      metadata.BrokerID // valid only if ClusterID or Promise is set
 	// Promise is the one cluster that this broker is willing to form; nil: none. It stays until that cluster has formed.
 	Promise *Promise

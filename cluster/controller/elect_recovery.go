@@ -32,7 +32,7 @@ func (v View) IncarnationsToRegister(known []uuid.UUID, missingRecords bool) []u
 
 // LogEnd is a replica's report of where its log ends, for a recovery election.
 type LogEnd struct {
-	Replica       metadata.Member      // the broker and incarnation that reported it
+	Replica       metadata.Member      // the broker and incarnation that reported this log end
 	Epoch         metadata.LeaderEpoch // the last batch's epoch; -1 for an empty log
 	End           int64
 	HighWatermark int64
@@ -180,7 +180,7 @@ func (b candidateLogs) decide(waited time.Duration) (best *LogEnd, complete bool
 	case best != nil && !trusted && slices.ContainsFunc(b.members, best.covers):
 		return best, true
 	case member == nil, !trusted && best.End == 0 && slices.ContainsFunc(b.members, LogEnd.mayHideRecords):
-		return nil, false // mounting a disk or repairing a log may bring their records back
+		return nil, false // mounting a disk or repairing a log may restore the missing records
 	case member.End == 0 && member.Causes&incomplete.NewDisk != 0 &&
 		(b.unknownLog || slices.ContainsFunc(b.others, hasRecords)): // the real disk may return
 		return nil, false

@@ -61,9 +61,9 @@ type Liveness struct {
 type processLiveness struct {
 	lastContact, updated time.Time
 	exited, gossipDead   bool // exited; dead according to gossip
-	polled               bool // this process has been sending it heartbeats; see RecordResponse
-	registered           bool // Tick has seen it registered and unfenced
-	listens              bool // its port has accepted a connection since lastContact
+	polled               bool // this process sends heartbeats to the broker; see RecordHeartbeatResponse
+	registered           bool // Tick has seen the broker registered and unfenced
+	listens              bool // the broker's port has accepted a connection since lastContact
 }
 
 // NewLiveness returns a Liveness whose timeouts start at now.

@@ -21,7 +21,7 @@ type Usage struct {
 
 // TopicUsage holds a topic's partition sizes and traffic.
 type TopicUsage struct {
-	Bytes   []int64 // by partition, on its leader's disk; placement.UnknownSize without a confirmed leader
+	Bytes   []int64 // each partition's size on the leader; placement.UnknownSize without a confirmed leader
 	Traffic int64   // bytes per second into each partition, on average
 }
 

@@ -119,7 +119,7 @@ func (s *State) majorityTime(own time.Time, now ClockReading, clock func(clockSa
 // uptime at.
 type clockSample struct {
 	wall, steady, at time.Time
-	least, most      time.Duration // bounds of how far its wall clock was ahead of the local one
+	least, most      time.Duration // bounds on how far the peer's wall clock was ahead of the local one
 }
 
 func newClockSample(m Message, sent, now ClockReading) clockSample {

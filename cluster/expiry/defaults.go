@@ -79,7 +79,7 @@ func dynamicOf(im *metadata.Image, id metadata.BrokerID) map[string]string {
 type Difference struct {
 	config.ComparedDefault
 	Values    map[metadata.BrokerID]string
-	Dynamic   []metadata.BrokerID // the brokers on which it is set dynamically
+	Dynamic   []metadata.BrokerID // the brokers on which the default is set dynamically
 	Explicit  []metadata.BrokerID // the brokers that do not use the built-in value
 	Effective string              // the value in effect; only for settings that control deletion
 	// UnchangedFor is how long no broker's value has changed. It stays short during a rolling

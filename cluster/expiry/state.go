@@ -84,7 +84,7 @@ type Message struct {
 	Reports map[metadata.BrokerID]SettingsReport
 	Hash    Hash `json:"-"` // of all the sender's reports; it is sent, but not stored
 	Wall    time.Time
-	Steady  time.Time // the sender's wall clock without the jumps that it does not trust yet
+	Steady  time.Time // the sender's wall clock, without unconfirmed jumps
 	Ran     time.Time // when the sender last knew that the cluster was running
 	Pauses  []Downtime
 	// WaitEnds is when the broker will trust its wall clock after a downtime. It is stored, but not
@@ -112,7 +112,7 @@ type State struct {
 	cluster     Cluster
 	ready       bool
 	reports     reportSet
-	hashes      map[metadata.BrokerID]Hash // from each peer's last response since it last registered
+	hashes      map[metadata.BrokerID]Hash // the hash in each peer's last response since the peer registered
 	steady      steadyClock
 	samples     map[metadata.BrokerID]clockSample
 	running     runningTime

@@ -48,7 +48,7 @@ type memberTable struct {
 		recentErrors []*ForeignClusterError      // the errors of the latest rejections
 		foreign      map[uuid.UUID]bool          // rejected clusters, so that each is logged only once
 		rejections   map[string]foreignRejection // by gossip address, until a member is admitted there
-		updatedAt    map[string]uint64           // by member: the update counter's value at its last update
+		updatedAt    map[string]uint64           // the update counter's value at each member's last update
 		count        uint64
 	}
 }

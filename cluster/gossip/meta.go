@@ -18,8 +18,8 @@ const NoBroker int32 = -1
 type Meta struct {
 	ClusterID   uuid.UUID // zero: the process belongs to no cluster yet
 	Broker      int32     // NoBroker: none was configured or assigned yet
-	Incarnation uuid.UUID // this run of the process; zero before it is registered
-	Directory   uuid.UUID // its data directory's id, which orders the founding members
+	Incarnation uuid.UUID // this run of the process; zero before the broker registers
+	Directory   uuid.UUID // the data directory's id, which orders the founding members
 	ClusterAddr string    // HOST:PORT where brokers connect
 	// Expect is the broker's --bootstrap-expect, or 0 if it does not want to form a cluster.
 	Expect  int32
@@ -42,7 +42,7 @@ func (s State) String() string { return [...]string{"", "alive", "dead", "left"}
 // Member is another process in the gossip pool.
 type Member struct {
 	Name string // a random name that is unique to the member's process
-	Addr string // HOST:PORT of its gossip port
+	Addr string // HOST:PORT of the member's gossip port
 	Meta
 }
 

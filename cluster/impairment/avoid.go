@@ -72,8 +72,8 @@ func (s *State) blocks(leader, follower metadata.BrokerID) bool {
 type Replica struct {
 	ID      metadata.BrokerID
 	Rack    string
-	Leaving bool // it is fenced or draining
-	Adding  bool // a reassignment waits for it to join the ISR
+	Leaving bool // the broker is fenced or draining
+	Adding  bool // a reassignment is waiting for the replica to join the ISR
 }
 
 // Excludes reports whether an ISR is better off without the follower f, which need not be a member.

@@ -48,7 +48,7 @@ type Detector struct {
 	histories map[subject]*history
 	state     State
 	last      time.Time // of the last Tick or Adopt
-	termStart time.Time // when this broker became the controller; zero if it is not
+	termStart time.Time // when this broker became the controller; zero on other brokers
 	// betterSince is the time since which another voter would have been a better controller.
 	betterSince time.Time
 }
@@ -58,7 +58,7 @@ type processState struct {
 	incarnation uuid.UUID
 	report      Report
 	reported    time.Time
-	lastAway    time.Time // when no broker could last reach it
+	lastAway    time.Time // the last time that no other broker could reach this process
 }
 
 // history tracks the evidence against one broker or link over time.
@@ -66,7 +66,7 @@ type history struct {
 	cause           Cause
 	evidence        string
 	first, lastSeen time.Time // start and end of the latest run of evidence
-	since           time.Time // when it became impaired; zero while it is not
+	since           time.Time // when the impairment began; zero if there is none
 	ended           time.Time
 	relapses        int
 }

@@ -4,7 +4,7 @@ import "time"
 
 // Load counts the bytes of records that a broker handles.
 type Load struct {
-	Written     int64 // to its logs
+	Written     int64 // bytes written to the broker's logs
 	Transferred int64 // to and from clients and brokers
 	Backlog     int64 // the part of Transferred with which replicas catch up
 }

@@ -32,9 +32,9 @@ const (
 // Report is what a broker has measured.
 type Report struct {
 	DiskFault     Cause         // MetadataUnwritable, LogDirUnwritable or empty
-	MetadataStall time.Duration // how long it has been behind the controller without applying anything
-	SyncLatency   time.Duration // of a small write to its slowest disk; 0: unknown
-	TimerDelay    time.Duration // how late its timers fire, on average
+	MetadataStall time.Duration // how long the broker has been behind the controller without applying any metadata
+	SyncLatency   time.Duration // latency of a small write to the slowest disk; 0 if unknown
+	TimerDelay    time.Duration // how late the broker's timers fire, on average
 	Load          Load          // in bytes per second
 	Peers         []PeerReport  // sorted
 }

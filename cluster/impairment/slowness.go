@@ -112,7 +112,7 @@ type comparison struct {
 	*snapshot
 	broker            *brokerSnapshot
 	impaired          bool
-	rackPeers, others []metadata.BrokerID // in its rack, and outside it
+	rackPeers, others []metadata.BrokerID // the other brokers in the same rack, and in other racks
 }
 
 func (p *snapshot) compare(id metadata.BrokerID, with []metadata.BrokerID) comparison {

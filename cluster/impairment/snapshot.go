@@ -29,7 +29,7 @@ type brokerSnapshot struct {
 	*metadata.Broker
 	Report
 	fresh   bool // the report is recent; otherwise Peers is empty
-	present bool // it sends reports, or responds to a broker that does
+	present bool // the broker sends reports, or responds to a broker that does
 	// rack identifies the broker's failure domain by the id of the first broker in it. Unless the
 	// cluster has several racks, each broker is its own failure domain.
 	rack metadata.BrokerID

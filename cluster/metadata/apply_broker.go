@@ -57,7 +57,7 @@ type registration struct {
 	broker       *Broker
 	im           *Image // already contains the registering broker
 	sameProcess  bool   // the broker is already registered with this incarnation
-	sameDisk     bool   // its log directories are those of the registered incarnation
+	sameDisk     bool   // the broker has the same log directories as its registered incarnation
 	completeness LogCompleteness
 	fsync        bool
 }

@@ -101,8 +101,8 @@ type Broker struct {
 	Endpoints   []Endpoint
 	Fenced      bool   // registered, but leads nothing and is not shown to clients
 	Draining    bool   // about to leave: joins no ISR and gets no replicas; cleared by a restart
-	ClusterAddr string // host:port of its cluster port; empty if it has none
-	RaftServer  string // its server id in the Raft quorum; empty if it is not a member
+	ClusterAddr string // host:port of the broker's cluster port, or empty
+	RaftServer  string // the broker's Raft server id; empty if it is not in the quorum
 
 	// ProducerIDs is the last block of producer ids that this incarnation was given. Apply fills
 	// it.

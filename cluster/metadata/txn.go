@@ -54,7 +54,7 @@ func comparePartition(a, b TxnPartition) int {
 type Txn struct {
 	ID         string
 	ProducerID int64
-	Epoch      int16 // the producer's epoch, or the markers' while they are written
+	Epoch      int16 // the producer's epoch; while markers are being written, the markers' epoch
 	// LastEpoch is the epoch before Epoch, or -1 if it belonged to another producer. It lets a producer retry a request whose response
 	// was lost (KIP-360, KIP-890).
 	LastEpoch int16

@@ -41,7 +41,7 @@ const (
 // Broker is a broker as the planner sees it.
 type Broker struct {
 	ID   int32
-	Rack string // empty: a rack of its own
+	Rack string // if empty, the broker counts as a rack of its own
 	Role Role
 	// Unavailable indicates that the broker is down or draining, so it leads nothing. That affects
 	// only the plan's summary, not its reassignments.
@@ -56,12 +56,12 @@ type Partition struct {
 	Topic             string
 	Index             int32
 	Replicas          []int32 // the preferred leader first
-	ReplicationFactor int     // how many replicas it should have; 0: as many as it has
+	ReplicationFactor int     // the wanted number of replicas; 0 keeps the current number
 	Bytes             int64   // local size of one replica, without what is only in the object store; or UnknownSize
 	Traffic           int64   // bytes per second that producers write: an equal share of the topic's traffic
-	Fixed             bool    // it adds to its brokers' load, but must not be reassigned
-	Avoid             []int32 // brokers that get no new replica of it
-	Removing          []int32 // replicas that the running reassignment removes; they already have the data
+	Fixed             bool    // the partition counts towards load, but must not be reassigned
+	Avoid             []int32 // brokers that must not get a new replica of the partition
+	Removing          []int32 // replicas that the running reassignment removes, which already have the data
 }
 
 // Goal determines how much a plan may change.

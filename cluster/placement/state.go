@@ -26,8 +26,8 @@ type state struct {
 type broker struct {
 	Broker
 	rack int
-	room int64 // bytes that it may still take; negative above usageCeiling
-	full bool  // it is so far above usageCeiling that replicas must move off it
+	room int64 // bytes that the broker can still take; negative above usageCeiling
+	full bool  // the broker is so far above usageCeiling that replicas must move off it
 }
 
 func (b broker) headroom() int64 { return b.room + int64(usageMargin*float64(b.Capacity)) }
@@ -35,7 +35,7 @@ func (b broker) headroom() int64 { return b.room + int64(usageMargin*float64(b.C
 type topic struct {
 	parts  []part
 	count  []int32 // replicas, by open broker
-	pinned bool    // all its partitions are pinned
+	pinned bool    // all partitions of the topic are pinned
 }
 
 type part struct {

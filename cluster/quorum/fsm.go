@@ -58,7 +58,7 @@ type quorumMembers struct {
 // entryResult is the result of one entry: one error for each command, or err when the entry was not
 // applied.
 type entryResult struct {
-	void []bool // for each proposal: it was skipped because it names another term
+	void []bool // for each proposal, whether it was skipped for naming another term
 	errs []error
 	err  error
 }

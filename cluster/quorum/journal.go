@@ -68,7 +68,7 @@ type journal struct {
 
 	unmoved struct {
 		sync.Mutex
-		logs []*raft.Log // the entries that a replay would find; their indexes are consecutive
+		logs []*raft.Log // the entries that a replay would find, with consecutive indexes
 	}
 }
 

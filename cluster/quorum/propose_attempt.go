@@ -32,7 +32,7 @@ type proposalAttempt struct {
 
 // attemptResult is the outcome of an attempt.
 type attemptResult struct {
-	errs  []error // the result of each command; if it is nil, the other fields hold the outcome
+	errs  []error // each command's result; if errs is nil, the other fields hold the outcome
 	retry bool    // nothing took effect, nor ever will
 	err   error
 }

@@ -133,7 +133,7 @@ type Quorum struct {
 	log           *logStore
 	journal       *journal    // nil in memory
 	writable      bool        // Open has succeeded, and Dir may be changed
-	file          fs.FileInfo // raft.db as Open found it; nil in memory
+	file          fs.FileInfo // raft.db as Open found it; nil for an in-memory log
 	stable        raft.StableStore
 	snaps         raft.SnapshotStore
 	machine       *stateMachine

@@ -60,9 +60,9 @@ func ReadServer(dir string) (Server, bool, error) {
 // Recovery describes the result of Recover.
 type Recovery struct {
 	Server     Server   // the only voter after the recovery
-	Abandoned  []Server // the other members: their directories must not take part again
+	Abandoned  []Server // the other members, whose directories must not rejoin
 	Generation uint64   // the cluster's generation after the recovery
-	Index      uint64   // index of the last entry with commands; a failed startup adds none of those
+	Index      uint64   // index of the last entry with commands; a failed startup adds no such entry
 	Brokers    int      // number of brokers in the recovered metadata
 	Topics     int
 	ClusterID  uuid.UUID

@@ -29,7 +29,7 @@ type watchdog struct {
 	logger  *slog.Logger
 
 	overdue  atomic.Int32              // writes that are overdue now
-	failure  atomic.Pointer[error]     // the last write's error; nil if it succeeded
+	failure  atomic.Pointer[error]     // the last write's error, or nil
 	warned   atomic.Pointer[time.Time] // when a failure was last logged
 	stopping atomic.Bool               // Raft is shutting down, so retries end
 }

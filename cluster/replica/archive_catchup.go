@@ -57,7 +57,7 @@ type archiveCatchUp struct {
 	epoch metadata.LeaderEpoch
 	// follower is nil if the replica leads. A follower does not fetch while the job runs.
 	follower      *followedPartition
-	onlyInArchive bool  // only the archive has the records; if false, the leader can send them too
+	onlyInArchive bool  // if false, the leader can also send the records
 	start         int64 // the log start that the follower's leader has reported, or that a repair has kept
 
 	// unclaimed is set for a tiered leader that was elected after a metadata recovery, before the

@@ -78,7 +78,7 @@ func (s *Set) handleFailedReplicas(ctx context.Context) {
 
 // failedReplicas groups the failed replicas by the action that they need.
 type failedReplicas struct {
-	some       bool                        // a replica is broken, even if it needs no action yet
+	some       bool                        // a replica has failed, even if no action is needed yet
 	unservable []controller.TopicPartition // in the ISR or ELR, and another replica can take over
 	blocked    []controller.TopicPartition // followers that block an ISR which is large enough without them
 	corrupt    []*Partition                // outside the ISR and ELR, and there is a leader to rebuild from

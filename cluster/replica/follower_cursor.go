@@ -16,7 +16,7 @@ type cursor struct {
 	session    *FollowerSession
 	key        partitionKey
 	p          *Partition        // nil if this broker has no open replica; err then holds the reason
-	startCheck *cachedStartCheck // only FollowerSession.Fetch uses it
+	startCheck *cachedStartCheck // used only by FollowerSession.RecordFetch
 
 	// Guarded by p.mu. While p is nil, only the main lane uses them.
 	sender      replication.Sender
@@ -29,7 +29,7 @@ type cursor struct {
 	sentOn      replication.Lane // where the last records were sent
 	attached    bool             // the cursor is in p.mu.cursors
 	awaitsFetch bool             // an error was sent, or a fetch is being checked
-	reading     bool             // a lane is reading records for it, without the lock
+	reading     bool             // a lane is reading the partition's records without the lock
 	throttled   bool             // the follower is throttled and gets no records for a while
 	syncNow     bool             // the next response asks for a sync; see Partition.WaitDurable
 

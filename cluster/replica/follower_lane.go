@@ -29,7 +29,7 @@ type followerLane struct {
 	ready       cursorList
 	updateAt    time.Time       // when the first delay of a cursor in ready ends
 	urgent      int             // how many cursors in ready have records or an error
-	forced      bool            // the next response is sent immediately, even if it is empty
+	forced      bool            // send the next response immediately, even if empty
 	wake        func(time.Time) // see Wait; nil if no fetch waits
 	notifiedDue time.Time       // the time that was last passed to wake
 }

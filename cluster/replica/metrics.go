@@ -274,7 +274,7 @@ func (r *role) name() string {
 // soon to get a series.
 type stuckTxnPartitions struct {
 	mu   sync.Mutex
-	seen map[partitionOffset]time.Time // when a scrape first saw it
+	seen map[partitionOffset]time.Time // when a scrape first saw each offset
 }
 
 type partitionOffset struct {

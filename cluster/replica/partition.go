@@ -129,7 +129,7 @@ type Partition struct {
 	// confirmedUntil is when this leadership needs its next check; see stillConfirmed. It changes
 	// under mu, and is set to 0 before each event that can make the leadership unconfirmed.
 	confirmedUntil atomic.Int64
-	ackedUnsynced  atomic.Int64 // the end of the last append that did not wait for its sync; see PendingWrites
+	ackedUnsynced  atomic.Int64 // the end of the last append acknowledged before its sync; see UnsyncedWrites
 
 	appended    atomic.Int64 // total bytes appended since the log was opened
 	diagnostics diagnostics

@@ -37,7 +37,7 @@ type ReadRequest struct {
 	CurrentEpoch  metadata.LeaderEpoch   // the client's leader epoch; -1 none (KIP-320)
 	FetchedEpoch  metadata.LeaderEpoch   // epoch of the last record the client has; -1 none (KIP-595)
 	AllowFollower bool                   // a follower may serve the read (KIP-392)
-	Rack          string                 // the client's rack, if it asks which replica to read from
+	Rack          string                 // the client's rack, if the client asks which replica to read from
 	ArrivedAt     time.Time              // when the request arrived; zero: now
 	LocalOnly     bool                   // the response has no more room for archived records, which take memory
 	Reader        uint64                 // the client's connection; see commitlog.ReadOptions
@@ -390,7 +390,7 @@ func (p *Partition) CountBytesOut(bytes int64) {
 // Ends is a snapshot of a partition's start and end offsets.
 type Ends struct {
 	Start, Stable, HighWatermark, End int64
-	LocalStart                        int64                // records below it are only in the archive
+	LocalStart                        int64                // records below this offset are only in the archive
 	Epoch                             metadata.LeaderEpoch // of the current leader
 	// HighWatermarkErr, if set, is why the high watermark must not be reported yet: an earlier
 	// leader may have reported a higher one (KIP-207). Records below HighWatermark are committed in

@@ -62,7 +62,7 @@ type comparison struct {
 	failures   int                    // consecutive failures
 	round      uint32                 // chooses the next part
 	part       commitlog.KeyValuePart // the keys that were last compared
-	difference *Difference            // nil if they were equal
+	difference *Difference            // nil if the logs were equal
 }
 
 // NewCompactedComparer returns a CompactedComparer for the replicas of s. It starts no goroutine;

@@ -149,7 +149,7 @@ type Set struct {
 	serves         atomic.Bool          // at the last check, some leadership was confirmed
 	applying       struct{ sync.Mutex } // held while partitions are opened, removed or given a role
 
-	incoming atomic.Pointer[metadata.Image] // the image being applied; its logs may not be open yet
+	incoming atomic.Pointer[metadata.Image] // the image being applied, whose logs may not be open yet
 	applied  atomic.Pointer[metadata.Image]
 	mu       struct {
 		sync.Mutex

@@ -11,7 +11,7 @@ import (
 // so its fields must not be renamed.
 type TopicStats struct {
 	Traffic
-	MinISR int        // min.insync.replicas, or 0 if it is not set
+	MinISR int        // min.insync.replicas, or 0 if unset
 	Logs   []LogStats // ordered by partition; offline replicas are left out
 }
 

@@ -29,7 +29,7 @@ type CommitWait struct {
 	FailOnExpiredLeadership bool
 
 	prev, next *CommitWait
-	err        error // holds the result until it is passed to Done
+	err        error // the result to pass to Done
 	listed     bool  // guarded by the partition's mutex
 }
 

@@ -123,7 +123,7 @@ func (v *View) Eligible(id metadata.BrokerID) bool {
 type Peer struct {
 	Member
 	Rack       string
-	MayJoinISR bool // neither fenced nor draining: it may enter the ISR (KIP-841)
+	MayJoinISR bool // the broker is neither fenced nor draining (KIP-841)
 }
 
 // minISR is the size of the ISR that is required to accept acks=all and to advance the high

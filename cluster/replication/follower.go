@@ -40,7 +40,7 @@ const (
 // change no state, so they can run on a copy of the Follower, without a lock. Their results must be
 // passed through BeginAction.
 type Follower struct {
-	Epoch metadata.LeaderEpoch // it never changes
+	Epoch metadata.LeaderEpoch // the leader epoch, which is fixed for this follower
 
 	o     FollowerOptions
 	phase Phase
@@ -48,7 +48,7 @@ type Follower struct {
 	// compareStarts uses leftISR and leftELR to decide whether the follower can have missed a
 	// DeleteRecords request. That request waits for the ISR. It does not wait for the ELR, but it
 	// raises the leader's agreed log start offset.
-	leftISR, leftELR bool // at some time in this epoch, it was outside the ISR, or outside both
+	leftISR, leftELR bool // whether the replica was outside the ISR, or outside both sets, in this epoch
 	oftenTrimmed     bool // as in View
 
 	// restarting is set while the caller executes a RestartAtArchive. restarted is set afterwards,

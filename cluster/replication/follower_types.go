@@ -8,7 +8,7 @@ import (
 // LogState describes the offsets and epochs of a follower's own log.
 type LogState struct {
 	Start, End, HighWatermark int64
-	LastEpoch                 metadata.LeaderEpoch // the last batch's epoch; -1 if there is no batch or it has no epoch
+	LastEpoch                 metadata.LeaderEpoch // the last batch's epoch; -1 if there is none
 	Eligible                  bool                 // the replica is in the ISR or the ELR
 	Ingesting                 bool                 // as in View
 

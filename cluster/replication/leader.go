@@ -45,7 +45,7 @@ type Leader struct {
 
 	open     []openProposal // ISR changes proposed in this partition epoch that may still apply
 	inFlight bool           // a proposal awaits its response
-	applied  bool           // a proposal was applied, but its image has not arrived
+	applied  bool           // a proposal was applied, but the new image has not arrived
 	retryAt  time.Time      // no ISR change is proposed before this time
 }
 
@@ -77,10 +77,10 @@ type follower struct {
 	targetSetAt time.Time
 
 	extraRecords   extraRecordsKind
-	lastEpoch      metadata.LeaderEpoch // of its last batch; set with extraRecords
-	fetchedAt      time.Time            // when a fetch request from it last included this partition
+	lastEpoch      metadata.LeaderEpoch // the epoch of the follower's last batch; set with extraRecords
+	fetchedAt      time.Time            // when the follower's fetch request last included this partition
 	session        Session              // nil before the follower's first fetch in this epoch, and after FollowerLeft
-	earlierContact Contact              // the last contact through its earlier sessions
+	earlierContact Contact              // the last contact through the follower's earlier sessions
 }
 
 // LeaderOptions is the state with which a leadership begins.

@@ -28,7 +28,7 @@ const (
 // Pipeline tracks the responses that a leader has in flight on one lane.
 type Pipeline struct {
 	acked   int64          // responses that the follower has handled
-	ackedAt time.Time      // when the last of those was begun
+	ackedAt time.Time      // when the last acknowledged response was begun
 	open    []openResponse // the later ones, oldest first
 	bytes   int            // of the records in open
 }

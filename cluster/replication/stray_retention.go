@@ -80,7 +80,7 @@ type StrayInfo struct {
 	TopicDeleted bool
 	Reassignment ReassignmentKind
 
-	Corrupt  bool // its end cannot be read, so the leader cannot be asked
+	Corrupt  bool // the stray log's end cannot be read, so the leader cannot be asked
 	Coverage StrayCoverage
 }
 

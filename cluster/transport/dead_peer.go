@@ -55,7 +55,7 @@ type sendState struct {
 // ackWatch decides from successive states of a socket whether its peer is dead.
 type ackWatch struct {
 	acked uint64
-	since time.Time // when the socket was first seen waiting at acked; zero if it does not wait
+	since time.Time // when the socket was first seen waiting at acked; zero if not waiting
 }
 
 func (w *ackWatch) lost(s sendState, now time.Time) bool {
@@ -77,8 +77,8 @@ type socket struct {
 	conn  net.Conn
 	tcp   *net.TCPConn // conn, or nil if that is not a real socket
 	peer  metadata.Member
-	acks  ackWatch              // only watchSockets uses it
-	cause atomic.Pointer[error] // why the transport has reset it
+	acks  ackWatch              // used only by watchSockets
+	cause atomic.Pointer[error] // why the transport reset the socket
 }
 
 // state returns the socket's send state, and fails once the socket is closed. That error is how the

@@ -18,7 +18,7 @@ type Identity struct {
 	Broker      metadata.BrokerID // valid only if Incarnation is not zero
 	Incarnation uuid.UUID         // this run of the process; zero: not known yet
 	Generation  uint64            // raised by each recovery from a lost quorum; 0: not known yet
-	Level       metadata.Level    // the highest cluster level that it supports
+	Level       metadata.Level    // the highest cluster level that the process supports
 }
 
 // In the handshake, the dialer sends the stream's kind byte and its handshake message. The acceptor

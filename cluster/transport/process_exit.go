@@ -17,7 +17,7 @@ import (
 // been open.
 type peerState struct {
 	incarnation uuid.UUID      // the incarnation that responded last
-	level       metadata.Level // the highest cluster level that it supports
+	level       metadata.Level // the highest cluster level that the peer supports
 	broken      bool           // a connection to the broker broke, and none was made since
 	reported    bool           // the OnProcessExit callbacks were called
 }

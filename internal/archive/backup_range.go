@@ -78,7 +78,7 @@ type UploadReport struct {
 	UploadTarget
 	Start   int64 // the log start offset when the backup's end offset was chosen
 	Pointer metadata.ArchivePointer
-	Failure string // why the leader could not choose an offset or upload up to it
+	Failure string // why the leader could not choose an end offset or upload the records
 }
 
 // ToRange converts a leader's report into the partition's entry in a backup. im is the metadata

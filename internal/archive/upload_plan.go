@@ -38,7 +38,7 @@ type UploadPolicy struct {
 	config.TopicArchive
 	Retention       config.Retention
 	DataObjectBytes int64
-	MaxWait         time.Duration // how long records may wait for upload if they are too few to fill an object
+	MaxWait         time.Duration // how long records too few to fill an object may wait for upload
 	// MinInterval is the minimum time between two periodic uploads, unless the pending records fill
 	// a data object.
 	MinInterval time.Duration

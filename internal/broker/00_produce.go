@@ -89,7 +89,7 @@ type produce struct {
 	denied error // the caller may not use the transactional id
 
 	rules     batch.Rules
-	rebuilt   memory.Reservation // memory for a recompressed or converted batch, until it is stored
+	rebuilt   memory.Reservation // memory for a recompressed or converted batch until it is stored
 	opts      replica.AppendOptions
 	seen      map[*replica.Partition]struct{} // only in requests for several partitions
 	wakes     replica.Wakeups                 // followers to be woken when all partitions are appended
@@ -100,7 +100,7 @@ type produce struct {
 	helpers  sync.WaitGroup // see produce_parallel.go
 
 	waits   []produceWait // the writable partitions; after the appends, the uncommitted ones
-	waiting atomic.Int32  // pending waits, plus one while they are being registered
+	waiting atomic.Int32  // pending waits, plus one during their registration
 	timer   *time.Timer
 	expired atomic.Bool // the timer has fired
 }
@@ -110,7 +110,7 @@ type produceWait struct {
 	replica.CommitWait
 	produce      *produce
 	partition    *replica.Partition
-	records      []byte // until they are appended
+	records      []byte // the request's records, held until the append
 	result       *protocol.ProducePartitionResult
 	count, bytes int32 // of the batch that was appended
 	err          error // the result of the append or of the wait

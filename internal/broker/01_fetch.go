@@ -78,7 +78,7 @@ type fetch struct {
 	committed      bool // isolation level read_committed
 	follower       bool // the request has a replica id
 	allowFollowers bool // the client can fetch from followers
-	throttled      bool // over its quota: gets no records
+	throttled      bool // the client is over its quota and gets no records
 	rack           string
 	session        *session
 	full           bool // the response includes unchanged partitions too

@@ -109,7 +109,7 @@ type replayLimiter struct {
 	turn     ratelimit.Position
 	parts    map[*replica.Partition]*replayedPartition // the partitions that the connection has replayed
 	prunedAt time.Time
-	othersAt time.Time // when it last fetched a partition that it does not replay
+	othersAt time.Time // the connection's last fetch of a partition without cold reads
 	heldAt   time.Time // time of the last attempt, if that held a partition back
 
 	// The remaining fields describe the current attempt of a fetch.
@@ -128,7 +128,7 @@ type replayedPartition struct {
 	share     int       // bytes that the partition may read in the current turn
 	wanted    int       // bytes wanted by the last read; 0 if that was not a replay
 	from      int64     // the offset of the last read
-	since     time.Time // time of its first replay
+	since     time.Time // time of the partition's first cold read
 	probedAt  time.Time // the time of the last read
 	grantedAt time.Time // when the partition was last granted bytes
 }

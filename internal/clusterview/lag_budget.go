@@ -30,7 +30,7 @@ type budgetEntry struct {
 	index  int // in the report's Groups
 	cost   int
 	usedMs int64
-	live   bool // it has consumers
+	live   bool // the group has consumers
 	// mayWarn indicates that the group can raise a warning while it is idle. Newer short-lived
 	// groups must not clear that warning by using up the budget.
 	mayWarn bool

@@ -168,7 +168,7 @@ type observation struct {
 	id      uuid.UUID
 	offsets offsetSum
 	waiting map[int32]pendingOffset
-	leftMs  int64 // when the group last had a consumer, if it is absent
+	leftMs  int64 // when an absent group last had a consumer
 
 	positions []Position // shared with the TopicLag
 }

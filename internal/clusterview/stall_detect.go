@@ -13,7 +13,7 @@ import (
 // now.
 type pendingOffset struct {
 	offset  int64
-	sinceMs int64 // when it was first seen in that state
+	sinceMs int64 // when the offset was first seen pending
 	ageMs   int64 // the partition's time lag
 	held    bool  // blocked by an open transaction
 }
@@ -22,7 +22,7 @@ type pendingOffset struct {
 // next, to detect that the group has stalled.
 type stallDetector struct {
 	of        map[int32]pendingOffset // by partition
-	stalledMs int64                   // when the group was first found stalled, or 0 if it is not
+	stalledMs int64                   // when the group was first found stalled; 0 if not stalled
 }
 
 // backdatePending estimates how long the offsets have already been pending, so that a new

@@ -35,7 +35,7 @@ type Archive struct {
 
 	// The following fields may change at run time; see ArchiveOf.
 	CopyBytesPerSecond  int64         // remote.log.manager.copy.max.bytes.per.second; MaxInt64: no limit
-	FetchBytesPerSecond int64         // remote.log.manager.fetch.max.bytes.per.second; likewise
+	FetchBytesPerSecond int64         // remote.log.manager.fetch.max.bytes.per.second; MaxInt64: no limit
 	BackupInterval      time.Duration // karst.backup.interval.ms; 0: only on request
 	BackupRetention     time.Duration // karst.backup.retention.ms
 }

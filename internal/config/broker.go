@@ -184,7 +184,7 @@ type Groups struct {
 	CommitTimeout    time.Duration // offsets.commit.timeout.ms
 	LoadBufferBytes  int           // offsets.load.buffer.size
 	Partitions       int32         // offsets.topic.num.partitions; used only at creation
-	SegmentBytes     int32         // offsets.topic.segment.bytes, at least 1 MiB; likewise
+	SegmentBytes     int32         // offsets.topic.segment.bytes, at least 1 MiB; used only at creation
 	// ReplicationFactor is offsets.topic.replication.factor. It applies only when
 	// __consumer_offsets is created; see Groups.Replicas.
 	ReplicationFactor int16

@@ -44,7 +44,7 @@ type Layers struct {
 type Value struct {
 	Option   Option
 	Value    string // canonical; empty when Null
-	Text     string // see Option.Text, if it was set under this exact name; else Value
+	Text     string // Option.Text of a value set under this exact name; otherwise Value
 	Null     bool
 	Source   Source
 	Synonyms []Synonym // most specific first, each with its own name and unit

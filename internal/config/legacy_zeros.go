@@ -30,7 +30,7 @@ func hasExactZero(name string) bool {
 type Outdated struct {
 	Name   string // the option that holds the value
 	Source Source
-	Reason string // how Karst interprets it: a clause in lower case, without secrets
+	Reason string // how Karst interprets the value: a lower-case clause without secrets
 	Fix    string // what to write instead
 	Set    string // for a zero, the NAME=VALUE settings that have the same effect
 }

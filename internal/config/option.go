@@ -125,7 +125,7 @@ type Option struct {
 	// Sensitive values never leave the process: not in DescribeConfigs, logs or reports.
 	Sensitive bool
 	Treatment Treatment
-	Reason    string // NotImplemented: the missing feature; Ignore and Hidden: why it has no effect
+	Reason    string // the missing feature, or why the option has no effect
 	Doc       string // one sentence
 
 	check  validator

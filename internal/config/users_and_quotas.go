@@ -11,7 +11,7 @@ import (
 // FirstUser is a user that the broker creates at startup, unless it exists.
 type FirstUser struct {
 	Name, Password string
-	Admin          bool // it gets ACLs that allow everything
+	Admin          bool // the user gets ACLs that allow everything
 }
 
 // DelegationTokens holds the settings of delegation tokens.

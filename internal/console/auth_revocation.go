@@ -88,7 +88,7 @@ type guardedWriter struct {
 
 type guardState struct {
 	cause       error // why the credentials are invalid; nil if valid
-	reading     bool  // the body has not been read to its end
+	reading     bool  // the request body has not been read to the end
 	interrupted bool  // the request was aborted while reading was true
 	begun       bool  // the status is written
 	unflushed   bool  // the response may end in the middle of an entry

@@ -32,7 +32,7 @@ func mirrorTabs(v *request, name, current string) {
 // mirrorChange is the page that pauses a mirror, or the one that resumes it.
 type mirrorChange struct {
 	action kctlmsg.MirrorAction
-	state  metadata.MirrorState // of its topics afterwards
+	state  metadata.MirrorState // the state of the mirror's topics after the change
 	tab    string
 	// These phrases describe the change. Their subject is the mirror.
 	will, already, done string

@@ -165,7 +165,7 @@ type scanLimits struct {
 	backward bool
 	records  int
 	time     time.Duration
-	eager    bool // a search ends after shortScanTime if it has found a record
+	eager    bool // end a search after shortScanTime once a record is found
 }
 
 // newScan prepares a scan for the records that match the filter. The caller must have called

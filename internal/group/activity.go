@@ -25,7 +25,7 @@ const longestJob, maxRunToIdleRatio = 12 * time.Hour, 4
 type activityTracker struct {
 	kctlmsg.Activity
 	hasMembers bool  // the group had members at the last observe
-	joinedMs   int64 // when it last got its first member
+	joinedMs   int64 // when the group last went from empty to having a member
 	lastIdleMs int64 // the length of the last idle period
 }
 

@@ -104,7 +104,7 @@ type Decision struct {
 	// Apply. It calls EndTxn when the transaction's marker is committed.
 	Producer *Producer
 	Job      *Job   // if not nil: call its Run outside the lock, then FinishJob
-	Caller   Ticket // for a Membership's write: the call that caused it; others also wait
+	Caller   Ticket // the call that caused a Membership's write; other calls wait too
 }
 
 // Reply is the result of one call: a Response, or Err if the call as a whole is rejected.
@@ -143,7 +143,7 @@ type Group struct {
 type storedMembership struct {
 	exists  bool
 	typ     Type      // of the newest record that is not a tombstone
-	meta    *Metadata // nil unless it exists
+	meta    *Metadata // the classic group's metadata record; nil if there is none
 	records compactRecords
 }
 

@@ -74,8 +74,8 @@ type Resettable interface {
 type resetState struct {
 	holdUntil  time.Duration // see txnHoldDuration
 	write      WriteID       // of the last reset
-	generation int32         // no member that it removed had a higher one
-	removed    int32         // the number of members that it removed
+	generation int32         // the highest generation among the members that the reset removed
+	removed    int32         // the number of members that the reset removed
 	waitUntil  time.Duration // see rejoinWait
 	// clients has the client ids of the members that recent resets have removed, with the time.
 	clients map[string]time.Duration

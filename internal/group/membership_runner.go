@@ -12,7 +12,7 @@ type membershipRunner struct {
 	typ       Type
 	members   Membership     // nil: Classic
 	latest    compactRecords // the stored records, with the writes in flight applied
-	lastWrite WriteID        // the newest write that changed them
+	lastWrite WriteID        // the newest write that changed latest
 	jobs      []*Job
 	dropped   uint64 // see Step.DroppedResponses
 }

@@ -26,7 +26,7 @@ type offsetTable struct {
 
 type topicOffsets struct {
 	byPartition offsetPages
-	usual       *offsetDetails // details of the last commit, shared by offsets that have the same
+	usual       *offsetDetails // details of the last commit, shared by offsets with equal details
 }
 
 // packedOffset is a compact Offset. The fields that are usually equal among a group's offsets are

@@ -13,7 +13,7 @@ const newMemberTimeout = 5 * time.Minute
 // runningRebalance is a rebalance in progress: first the members join, then they sync.
 type runningRebalance struct {
 	deadline  time.Duration // end of the join or sync phase; late members are removed
-	initial   bool          // started in an Empty group: it waits out the initial delay
+	initial   bool          // the rebalance began in an Empty group and waits for the initial delay
 	newcomer  bool          // a member joined during the current delay
 	remaining time.Duration // by how much the delay can still be extended
 	assign    WriteID       // the leader's assignments are being written
@@ -52,9 +52,9 @@ const (
 
 // Rebalance describes a finished rebalance, for operators.
 type Rebalance struct {
-	Generation int32 // the generation that it produced
+	Generation int32 // the generation that the rebalance produced
 	Cause      Cause
-	Member     string        // the member that caused it
+	Member     string        // the member that caused the rebalance
 	Reason     string        // the client's reason (KIP-800), truncated to 255 bytes
 	Started    int64         // milliseconds since 1970
 	Took       time.Duration // until all members had joined

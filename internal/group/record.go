@@ -44,7 +44,7 @@ type OffsetRecord struct {
 	Topic     string
 	Partition int32
 	Offset    *Offset          // nil: a tombstone
-	Activity  kctlmsg.Activity // of the group; it is stored only with a TopicID
+	Activity  kctlmsg.Activity // the group's activity; stored only with a TopicID
 }
 
 // MetadataRecord is the membership of a classic group (type 2).

@@ -109,7 +109,7 @@ type CommitOffset struct {
 	LeaderEpoch int32 // -1: not known
 	UnseenEpoch int32 // see Offset
 	Mirrored    bool  // see Offset
-	CommitTime  int64 // 0: now; a mirror sets it when it corrects an offset
+	CommitTime  int64 // 0: now; set by a mirror that corrects an offset
 	Metadata    string
 	// The coordinator sets these fields if the commit may skip deleted records; see
 	// kctlmsg.LagResult.

@@ -37,7 +37,7 @@ type pendingWrite struct {
 	records        []Record
 	fromMembership bool  // the records describe a change that a Membership has already made
 	failed         error // set when the write has timed out
-	txn            bool  // the write is transactional: its offsets are unstable until the marker
+	txn            bool  // the write is transactional: its offsets are pending until the marker
 }
 
 // write adds records to the step's Decision. A decision has at most one write.

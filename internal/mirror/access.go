@@ -32,7 +32,7 @@ type AccessPlan struct {
 	Managed []metadata.SecurityRecord // the mirror's managed rules after the change
 
 	ACLs, Quotas int      // how many of the source's rules exist locally after the change
-	Users        []string // the users in those ACLs that have no SCRAM credential here, sorted
+	Users        []string // users in the copied ACLs without a local SCRAM credential, sorted
 	Skipped      []string // a message for each rule that is not copied unchanged, or is local only
 	// Effects has a message for each rule that Change removes, and for each new rule that applies
 	// to the whole cluster, to a wildcard, or to a local topic or user.

@@ -46,7 +46,7 @@ func expandLiterals(re *syntax.Regexp) (names []string) {
 		for _, sub := range re.Sub {
 			names = append(names, expandLiterals(sub)...)
 		}
-		return names // the user has written each of them out
+		return names // the pattern spells out each name
 	case syntax.OpConcat:
 		names = []string{""}
 		for _, sub := range re.Sub {

@@ -33,16 +33,16 @@ const (
 type LogState struct {
 	Start, End, HighWatermark int64
 	LastEpoch                 int32         // the leader epoch of the last batch; -1 for none
-	Compacted                 bool          // according to its current cleanup policy
-	CompactedTo               int64         // how far an earlier policy may have compacted it; see CompactedTo
+	Compacted                 bool          // according to the topic's current cleanup policy
+	CompactedTo               int64         // how far an earlier policy may have compacted the log; see CompactedTo
 	DeleteRetention           time.Duration // delete.retention.ms
 	Retention                 Retention
-	Bytes                     int64        // the log's size; math.MaxInt64 if part of it is only in the object store
+	Bytes                     int64        // the log's size; math.MaxInt64 if some segments are only in the object store
 	Stable                    int64        // the last stable offset, read after HighWatermark
-	StaleKeyRisk              StaleKeyRisk // as the metadata stores it
+	StaleKeyRisk              StaleKeyRisk // the value stored in the metadata
 	Fork                      metadata.DivergencePoint
 	Holes                     incomplete.Range // spans the offsets that were lost in repairs
-	Corrupt                   bool             // it has unreadable records, which a repair will turn into a hole
+	Corrupt                   bool             // the log has unreadable records, which a repair will turn into a hole
 }
 
 // LocalLog is the local partition's log as a Follower reads it. Only State is called for every
@@ -92,7 +92,7 @@ type Follower struct {
 	// filledFrom is where the unverified filler batches at the end of the local log begin, or
 	// noFillers.
 	filledFrom    int64
-	holes         *HoleCheck // nil until it has begun
+	holes         *HoleCheck // nil until the hole check has begun
 	holesVerified bool
 	gaps          gapState
 	source        sourceEnds

@@ -100,7 +100,7 @@ func (f *Follower) appendStep(now time.Time, a *fetchedBatches, log LogState, lo
 // covers neither its offset nor its leader epoch.
 type fetchedBatches struct {
 	next        int64 // the offset that follows the collected batches
-	epoch       int32 // the last batch's leader epoch; converted messages get it too
+	epoch       int32 // the last batch's leader epoch, also given to converted messages
 	sourceStart int64
 	sourceEnd   int64
 	sourceEpoch int32
@@ -108,7 +108,7 @@ type fetchedBatches struct {
 	out     []byte
 	owned   bool  // out is a copy, and not a slice of the response
 	gaps    bool  // some offset among the collected batches has no record
-	trimmed bool  // the source's log start has passed the first of those offsets
+	trimmed bool  // the source's log start has passed the first offset without a record
 	newest  int64 // the largest timestamp among the collected batches
 }
 

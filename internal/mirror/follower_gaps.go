@@ -91,8 +91,8 @@ type gapState struct {
 	// lastGap is the local log's end before the last gap. The transactions below it must have ended
 	// before a comparison, which reads only committed records.
 	lastGap    int64
-	comparison *KeyComparison            // nil until it has begun; a gap cancels it
-	emptyAt    time.Time                 // when the local log was last given batches while it was empty
+	comparison *KeyComparison            // nil until the comparison has begun; a gap cancels it
+	emptyAt    time.Time                 // when batches were last appended to an empty local log
 	txnBatches map[int64]fetchedTxnBatch // by producer id
 	hasTxns    bool                      // a batch of a transaction has been fetched
 	// resumedAt is when the source last responded to a check, or responded after a period of

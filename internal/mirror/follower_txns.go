@@ -22,7 +22,7 @@ import (
 // OpenTxn is a transaction that has records in a log, and no marker yet.
 type OpenTxn struct {
 	ProducerID int64
-	First      int64 // the offset of its first batch
+	First      int64 // the offset of the transaction's first batch
 }
 
 // fetchedTxnBatch records when the source last sent a batch of a producer's transaction.
@@ -94,7 +94,7 @@ func beforeMarker(p []byte, next, producerID int64) (gap, emptied bool) {
 type OpenTxnCheck struct {
 	log       LogState
 	first     int64     // the first offset of the oldest open transaction
-	uncertain []OpenTxn // those for which the source must be asked
+	uncertain []OpenTxn // the transactions about which the source must be asked
 	lost      *OpenTxn  // one whose marker is known to be gone
 }
 

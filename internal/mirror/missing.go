@@ -30,7 +30,7 @@ const (
 // inspected has its zero value.
 type Observed struct {
 	View   controller.View
-	Mirror *metadata.Mirror // a planned one has only its name and its settings
+	Mirror *metadata.Mirror // a planned mirror has only a name and settings
 	Err    error            // why the source could not be queried at all
 
 	Topics      []string      // the topics to check, sorted

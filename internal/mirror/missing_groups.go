@@ -23,8 +23,8 @@ type ObservedGroups struct {
 // ObservedGroup is a group that exists at the source.
 type ObservedGroup struct {
 	ID     string
-	Denied bool     // the mirror's user may not describe it
-	Topics []string // those of the observed topics in which it has offsets
+	Denied bool     // the mirror's user may not describe the group
+	Topics []string // the observed topics in which the group has offsets
 	// Finished has, for each of a share group's Topics, the number of records above the start
 	// offsets that the group has already processed, or -1 if the source does not report it. No
 	// request can determine which records they are.

@@ -48,8 +48,8 @@ func (l LocalOffset) CommittedLocally() bool { return l.Exists && !l.Copied && !
 // OffsetHistory is what a coordinator knows about who wrote an offset.
 type OffsetHistory struct {
 	WrittenMillis int64
-	AdoptedMillis int64 // when the mirror adopted the topic; 0 if it did not
-	ByMirror      bool  // it is flagged as written by a mirror, perhaps an earlier one, or by a restore
+	AdoptedMillis int64 // when the mirror adopted the topic; 0 if not adopted
+	ByMirror      bool  // the offset is flagged as written by a mirror (perhaps an earlier one) or a restore
 	// Unread replaces ByMirror for a share group, which stores no such flag. It indicates that no
 	// consumer has read locally since a mirror or a user set the start offset.
 	Unread          bool

@@ -28,7 +28,7 @@ type partitionIncarnation struct {
 }
 
 type offsetsWait struct {
-	goal int64 // the source's end, as the leader first reported it
+	goal int64 // the source's end offset as first reported by the leader
 	done bool
 }
 

@@ -14,7 +14,7 @@ import (
 
 // Recovery is the input on which `kctl mirror recover` bases its decision.
 type Recovery struct {
-	Source       []SourceTopic // with their Starts
+	Source       []SourceTopic // the source's topics, with Starts filled in
 	Progress     ProgressMap
 	DiscardOlder bool // the user accepts losing the older records that a partition cannot keep
 	Truncated    map[Truncation]TruncationResult

@@ -142,7 +142,7 @@ type Node struct {
 	notify          *notify.Service
 	api             httpAPI
 	applying        sync.Mutex             // held by applySettings
-	phase           atomic.Pointer[string] // why the node is not ready; nil once it is ready
+	phase           atomic.Pointer[string] // why the node is not ready; nil when ready
 }
 
 // New returns a node. It opens and starts nothing.

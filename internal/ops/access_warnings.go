@@ -62,7 +62,7 @@ func (c Client) SuperUsers(ctx context.Context, principals []string) (found []st
 // userStatus combines what the brokers report about one user.
 type userStatus struct {
 	principal   string
-	authMethods []string // those that some broker accepts for this name
+	authMethods []string // the methods that some broker accepts for this user
 	unknown     bool     // some broker has not reported its methods
 	superUser   bool
 }

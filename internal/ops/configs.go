@@ -90,7 +90,7 @@ func (r Resource) Describe(keys []string) *kmsg.DescribeConfigsRequest {
 type ConfigRow struct {
 	Resource  Resource
 	Key       string
-	Value     *string // nil: null, or hidden because it is secret
+	Value     *string // nil if the value is null or secret
 	Source    kmsg.ConfigSource
 	ReadOnly  bool
 	Sensitive bool

@@ -22,7 +22,7 @@ type TestMessage struct {
 	Broker int32
 	Result string // delivered, failed or unknown
 	ID     string // empty if none is known to have been sent
-	Reason string // empty if it was delivered
+	Reason string // why the delivery failed; empty on success
 }
 
 // SendTestMessages makes every registered broker send a test message to its webhook, since any of

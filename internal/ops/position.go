@@ -45,7 +45,7 @@ type Position struct {
 	Kind       positionKind
 	N          int64           // AtOffset, beforeEnd, AfterStart
 	repeated   []int32         // partitions that were given several offsets; the last one counts
-	time       string          // atTime; parsed in Resolve, since it may be relative, like "-2h"
+	time       string          // for positionAtTime; parsed in ResolvePosition, since it may be relative ("-2h")
 	partitions map[int32]int64 // PerPartition; the others are left out
 }
 
@@ -109,7 +109,7 @@ type PartitionLog struct {
 	TopicPartition
 	Leader     int32
 	Epoch      int32
-	ID         [16]byte // the topic's id; Logs leaves it zero
+	ID         [16]byte // the topic id; not set by LogRanges
 	Start, End int64    // End depends on the isolation level
 }
 

@@ -8,7 +8,7 @@ import (
 // BuilderOptions specifies the header fields and the limits of the batch that a Builder encodes.
 type BuilderOptions struct {
 	Codec Codec
-	Level int // in the codec's own scale, 0 for its default
+	Level int // compression level on the codec's scale; 0 is the codec's default
 
 	BaseOffset  int64
 	LeaderEpoch int32

@@ -31,7 +31,7 @@ type RecordError struct {
 // topic, so a retry cannot succeed (Kafka: INVALID_RECORD).
 type InvalidError struct {
 	Reason  string
-	Records []RecordError // the first maxRecordErrors of them; empty when the batch as a whole is wrong
+	Records []RecordError // the first maxRecordErrors invalid records; empty if the whole batch is invalid
 }
 
 func (e *InvalidError) Error() string { return e.Reason }

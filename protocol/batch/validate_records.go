@@ -51,7 +51,7 @@ type checker struct {
 	maxRecord     int              // the largest record that the RecordCheck gets
 	key, value    lastAcceptedPart // of the last record that the RecordCheck accepted
 
-	maxDecompressed, maxDecompressedRecord int // of a compressed batch, and of each record in it
+	maxDecompressed, maxDecompressedRecord int // size limits for a decompressed batch, and for each record in it
 
 	index        int32 // of the next record
 	maxTimestamp int64

@@ -28,7 +28,7 @@ type ProducerStats struct {
 	RecordRate, ByteRate       float64 // per second, over about the last minute
 	LastWrite, LastErrorAt     time.Time
 	Error                      string // the name of the last error
-	Throttles                  int64  // the batches after which a quota has made it wait
+	Throttles                  int64  // batches after which a quota throttled the producer
 	LastThrottle               time.Time
 	Acks                       int16 // of the last write
 }

@@ -25,7 +25,7 @@ type compactionPass struct {
 	aborted     []files.TxnEntry
 	txns        *txnTracker
 	lastOf      map[int64]producer.LastBatch // each producer's last batch, by producer id
-	markers     map[int64]int64              // by producer id: offset of its last marker in [c.dirty, upper)
+	markers     map[int64]int64              // by producer id: offset of the producer's last marker in [c.dirty, upper)
 	horizon     int64                        // ms: delete horizon for tombstones that have none yet
 	expiredUpTo int64                        // ms: delete horizons up to this time have expired
 	epoch       int32                        // leader epoch of the previously read batch

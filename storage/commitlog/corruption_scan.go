@@ -31,7 +31,7 @@ type CorruptionScan struct {
 
 	Visit func(b batch.Batch, base, pos int64) // called with each valid batch; may be nil
 
-	end            tail  // how far the scan has come; its epoch is that of the last valid batch
+	end            tail  // how far the scan has come, with the epoch of the last valid batch
 	compacted      bool  // the log shows signs of compaction
 	lastSegmentGap int64 // base of the last segment with a legitimate gap before it
 	Found          []RepairTarget
@@ -59,7 +59,7 @@ type RepairTarget struct {
 	Segment   int64 // base offset of the segment that a repair must rewrite; -1 for none
 	At        int64 // position in that segment
 	Epoch     int32 // leader epoch of the batch before the corruption
-	nextEpoch int32 // of the batch after it, or the highest that the log can have
+	nextEpoch int32 // leader epoch of the batch after the corruption, or the highest possible
 }
 
 // NewCorruptionScan lists the partition's directory. absent indicates that the directory is known

@@ -6,7 +6,7 @@ import "fmt"
 type OffsetRangeError struct {
 	Offset int64 // the requested offset
 	Start  int64 // first offset of the log
-	End    int64 // one past its last offset
+	End    int64 // the log end offset
 }
 
 func (e *OffsetRangeError) Error() string {

@@ -28,8 +28,8 @@ const (
 // Readers see neither, because they stop at the segment's size. A roll and Close remove both, and
 // recovery truncates the zeros that a crash has left.
 type preallocation struct {
-	used   atomic.Bool  // the file may have reserved blocks or zeros after its last batch, and needs a trim
-	block  atomic.Int64 // writes are padded to a multiple of it; 0 for no padding
+	used   atomic.Bool  // the file may have reserved blocks or zeros after the last batch, and needs a trim
+	block  atomic.Int64 // writes are padded to a multiple of this size; 0 for no padding
 	padded atomic.Int64 // the file position at which the padding zeros end
 
 	mu struct { // serializes reserving and trimming; an ordinary append never takes it

@@ -13,7 +13,7 @@ import (
 type TimestampOffset struct {
 	Offset    int64
 	Timestamp int64 // ms
-	Epoch     int32 // leader epoch of its batch
+	Epoch     int32 // leader epoch of the record's batch
 }
 
 // maxDecompressedBytes is the size limit for decompressing stored batches: none. The topic's limit applied

@@ -10,7 +10,7 @@ import (
 type CleanupBlocker struct {
 	Reason   BlockReason
 	From, To int64     // offsets of the affected segments
-	Bytes    int64     // bytes of those segments
+	Bytes    int64     // size of the affected segments
 	Until    time.Time // expected time of deletion; zero if unknown
 	Err      error     // the failure, if Reason is BlockedByFailure
 }

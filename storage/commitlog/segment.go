@@ -125,7 +125,7 @@ type locatedBatch struct {
 	producerID int64
 	epoch      int32
 	control    bool
-	emptied    bool // compaction has removed all its records
+	emptied    bool // compaction has removed all records of the segment
 }
 
 func locate(h batch.Batch, pos int64) locatedBatch {

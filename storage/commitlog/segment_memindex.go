@@ -71,7 +71,7 @@ type memIndex struct {
 		entry files.TimeEntry // largest timestamp, -1 for none, and the last offset of the first batch that has it
 	}
 
-	sinceEntry int            // log bytes since the last offset entry; only the writer uses it
+	sinceEntry int            // log bytes since the last offset entry; used only by the writer
 	written    writtenEntries // guarded by segment.mu
 }
 

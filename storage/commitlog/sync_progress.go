@@ -10,7 +10,7 @@ import (
 // of the journal can run at the same time, and may cover the same records. Its lock is taken last.
 type syncProgress struct {
 	mu       sync.Mutex
-	inFlight []*runningSync // in the order in which they began
+	inFlight []*runningSync // the running syncs, oldest first
 	// oldest is the earliest since among inFlight whose records are not durable yet, or 0.
 	oldest atomic.Int64
 }

@@ -49,7 +49,7 @@ type Journal struct {
 		nextID    wal.ID
 		journaled map[string]*journaledLog // by the name of the partition's directory
 		last      *commit                  // the newest commit in flight
-		failed    bool                     // a commit has failed, and those behind it are still in flight
+		failed    bool                     // a commit has failed, and later commits are still in flight
 		idle      []*buffers
 	}
 }
@@ -71,8 +71,8 @@ type file struct {
 type journaledLog struct {
 	log         *commitlog.Log
 	name        string
-	end         int64  // the offset after those records
-	first, last wal.ID // the range of files that may contain them
+	end         int64  // the offset after the log's journaled records
+	first, last wal.ID // the range of files that may contain the log's records
 }
 
 // New returns the journal of a log directory that has none on disk; see Pending.
@@ -92,10 +92,10 @@ func (j *Journal) Ready() bool { return j.ready.Load() }
 
 // FileStats describes the files of a journal that are not retired.
 type FileStats struct {
-	TotalSize   int64 // the disk space of all of them
+	TotalSize   int64 // the disk space of all files
 	SealedBytes int64 // the size of the commits in the sealed files
 	HasCurrent  bool  // a file accepts commits
-	HasNext     bool  // a file is prepared to follow that one
+	HasNext     bool  // a file is prepared to follow the current file
 }
 
 // FileStats returns the present state of the files.

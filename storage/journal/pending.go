@@ -26,7 +26,7 @@ type Pending struct {
 	dir          string
 	ids          []fileID // the files that exist or are listed, the oldest first
 	listed       []fileID
-	retired      []fileID // if one is still listed, its retirement was interrupted
+	retired      []fileID // obsolete files; one that is still listed indicates an interrupted removal
 	hasList      bool
 	partitions   map[string]bool  // the exact names of the directories in dir
 	invalidBelow map[string]int64 // for each released log, the number of entries before its last release

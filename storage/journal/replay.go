@@ -74,7 +74,7 @@ type segmentReplay struct {
 	pos      int64 // the segment position of buffered
 	buffered []byte
 	size     int64 // position after the last entry
-	end      int64 // offset after it
+	end      int64 // offset after the last entry
 	skipped  bool  // the segment is gone, or is no longer the one that the entries refer to
 	lost     bool  // bytes below size are in neither the segment nor the journal
 }

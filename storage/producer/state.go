@@ -30,7 +30,7 @@ type entry struct {
 	epoch            int16
 	n                int8 // number of batches in the field window
 	former           bool // no write since a metadata recovery; see RecoveryEpochGap
-	saved            bool // a snapshot has the time of its last write
+	saved            bool // a snapshot has the time of the producer's last write
 	window           [dedupeWindow]BatchMetadata
 	coordinatorEpoch int32  // of the last transaction marker, -1 for none
 	txnFirst         int64  // first offset of the open transaction, -1 for none
@@ -243,8 +243,8 @@ type Info struct {
 	Epoch            int16
 	LastSequence     int32 // -1 when no batch is remembered
 	LastTimestamp    int64 // ms
-	CoordinatorEpoch int32 // -1 when it never ended a transaction here
-	TxnFirst         int64 // first offset of its open transaction, -1 for none
+	CoordinatorEpoch int32 // -1 if the producer never ended a transaction in this log
+	TxnFirst         int64 // first offset of the producer's open transaction, -1 for none
 }
 
 // Len is the number of producers.

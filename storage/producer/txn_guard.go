@@ -7,8 +7,8 @@ import "math"
 // (KIP-890, VerificationGuard).
 type TxnGuard struct {
 	Epoch  int16 // newest epoch of the producer, -1 when it is unknown here
-	First  int64 // first offset of its open transaction, -1 for none
-	Marker int64 // offset of its last marker, -1 for none since the log was opened
+	First  int64 // first offset of the producer's open transaction, -1 for none
+	Marker int64 // offset of the producer's last marker, -1 for none since the log was opened
 	// LastDecision identifies the coordinator's commit or abort decision (batch.Marker.Decision) in
 	// the producer's last marker with the producer epoch Epoch. It is 0 if the log has had no such
 	// marker, and DecisionUnknown if the id is not known. If a transaction is open, it began after

@@ -50,7 +50,7 @@ type reader struct {
 	format  Format
 	id      ID
 	path    string
-	sectors []sector // nil for those that are unwritten or corrupt
+	sectors []sector // nil for an unwritten or corrupt sector
 	// complete is the number of sectors at the start of the file that cannot belong to an
 	// interrupted write.
 	complete int

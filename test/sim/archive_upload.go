@@ -29,7 +29,7 @@ type upload struct {
 	plan        archive.UploadPlan
 	epochs      []files.EpochStart // as of the plan, because a later rise of the log start removes some
 	previous    *archive.Catalog
-	producers   *producer.State // nil: the log replays them
+	producers   *producer.State // nil: the producer state is rebuilt from the log
 	dataObjects []archive.DataObject
 	resume      func() // ends the pause of compaction
 }

@@ -11,7 +11,7 @@ import (
 // brokerDefault is the karst.durability in the configuration of one run of a broker.
 type brokerDefault struct {
 	fsync   bool
-	knownAt time.Duration // when the other brokers learn of it
+	knownAt time.Duration // when the other brokers learn of this default
 }
 
 // syncedTopics is a broker's state for package durability.

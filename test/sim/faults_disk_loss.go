@@ -24,7 +24,7 @@ import (
 // diskLossOracle checks that invariant.
 type diskLossOracle struct {
 	committed map[int64]recordLocation // by value
-	destroyed map[int64]bool           // a fault has destroyed their last copy
+	destroyed map[int64]bool           // values whose last copy a fault has destroyed
 	// unnoticed has the partitions of a disk that was rolled back to a moment within its broker's
 	// last run. Only another replica can reveal such a rollback.
 	unnoticed map[part]bool

@@ -45,9 +45,9 @@ type source struct {
 	reader      *replica // has only the log
 	log         *commitlog.Log
 	epoch       int32
-	clockOffset time.Duration // how far outages have advanced its clock and its mirror's
+	clockOffset time.Duration // how far outages have advanced the clocks of the source and the mirror
 	stopped     bool
-	lost        bool // it has truncated records, or had an outage
+	lost        bool // the source has truncated records, or had an outage
 	// txnBatches are the batches of all transactions, with their markers. No trim removes them.
 	txnBatches []batch.Batch
 }

@@ -35,15 +35,15 @@ type node struct {
 
 	cleansFrom        time.Duration // the cleaner is idle until then
 	syncsFrom         time.Duration // no requested or background sync completes until then
-	fetchesFrom       time.Duration // its followers do not fetch until then
-	ignoreBoundsUntil time.Duration // until then they ignore the high watermark and the log start of responses
+	fetchesFrom       time.Duration // the node's followers do not fetch before this time
+	ignoreBoundsUntil time.Duration // before this time, followers ignore the high watermark and log start of responses
 	uploadsFrom       time.Duration // until then only a backup starts an upload
 	slowSync          time.Duration // added to each sync that a request waits for
 	space             commitlog.DiskSpace
 	diskStall         atomic.Pointer[files.StallError]
 
 	voter  bool // a member of the quorum; only a disk loss deletes its Raft log
-	stored int  // entries in it
+	stored int  // entries in the node's Raft log
 	wiped  bool // was a voter before its disk was replaced
 
 	up, paused bool
@@ -55,7 +55,7 @@ type node struct {
 	applied     int
 	raftTerm    int
 	raftLeader  *node // as this node knows
-	leadTerm    int   // the term in which it considers itself the quorum's leader; 0: none
+	leadTerm    int   // the term in which the node considers itself the quorum's leader; 0: none
 	leads       bool  // and has passed the barrier
 	waiters     map[uint64]func([]error, error)
 	proposalSeq uint64
@@ -84,8 +84,8 @@ type durableState struct {
 	suspectedLoss bool        // since the confirmed start, a sync or the opening of a log has failed
 	checkpoints   map[part]checkpoint
 	unservable    map[part]bool                 // logs that are known to be corrupt
-	formerEnds    map[part]replication.EpochEnd // their ends, if a clean shutdown has recorded them
-	quarantined   []int64                       // the values in its stray logs
+	formerEnds    map[part]replication.EpochEnd // the ends of the unservable logs, if a clean shutdown has recorded them
+	quarantined   []int64                       // the values in the node's stray logs
 	expiryState   expiry.Message
 	synced        durability.Topics
 }

@@ -16,7 +16,7 @@ import (
 // not be lost.
 type partitionOracle struct {
 	recs       []rec           // committed; the index is the offset
-	durableEnd int64           // records below it must survive; later ones may be lost
+	durableEnd int64           // records below this offset must survive; later ones may be lost
 	acked      map[int64]int64 // value by offset, acknowledged with acks=all
 	leaders    map[metadata.LeaderEpoch]uuid.UUID
 	current    *replica // leads in the newest epoch
@@ -24,7 +24,7 @@ type partitionOracle struct {
 
 	usedCache bool                 // a leader has used karst.durability=cache
 	minISR    int                  // lowest min.insync.replicas since all replicas were in sync
-	lostData  map[*node]bool       // lost power or disk since they were in sync
+	lostData  map[*node]bool       // nodes that lost power or a disk since they were in sync
 	corrupted *node                // one of lostData: its files were corrupted, which it may not have noticed
 	losses    int                  // number of unavoidable data losses
 	lostIn    metadata.LeaderEpoch // of the leader that revealed the last one
@@ -38,7 +38,7 @@ type partitionOracle struct {
 	rebuildCount         rebuildCount
 	handover             *handover // the last one
 
-	archived int64                // the end of the pointer; no loss is allowed below it
+	archived int64                // the end offset of the archive; no loss is allowed below this offset
 	deleted  int64                // the highest log start that was ever requested
 	unclean  metadata.LeaderEpoch // of the last unclean election
 	// lostSynced is set once a disk was lost or an election was unclean. That can lose synced

@@ -43,7 +43,7 @@ type replica struct {
 	rewind          metadata.Rewind // the last one that was executed
 	archiveState
 
-	settledAt time.Duration // when it learns the retention that the brokers agree on
+	settledAt time.Duration // when the replica learns the retention that the brokers agree on
 	fetchedAt time.Time     // when a follower last sent a fetch that counted
 }
 

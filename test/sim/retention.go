@@ -44,7 +44,7 @@ func (o Options) WithMisconfiguredBroker() Options {
 type retentionOracle struct {
 	w             *World
 	misconfigured *node
-	static        map[string]string       // its defaults after its next restart; nil: the normal ones
+	static        map[string]string       // the broker's defaults after the next restart; nil: the normal ones
 	written       map[int64]time.Duration // the true time at which each value was written
 }
 

@@ -19,7 +19,7 @@ import (
 type txnProducer struct {
 	*client
 	id       string
-	bumps    bool // its epoch, with each transaction (KIP-890); librdkafka does not
+	bumps    bool // bumps the producer epoch with each transaction (KIP-890); librdkafka does not
 	interval time.Duration
 
 	coordinator *node

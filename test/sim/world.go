@@ -61,7 +61,7 @@ type World struct {
 	parts         []part         // the keys of oracles, in the order of creation
 	losableValues map[int64]bool // values whose loss was unavoidable
 
-	transactions     map[int64]*transaction               // by the values that were written in them
+	transactions     map[int64]*transaction               // by each value that a transaction has written
 	commits          map[metadata.PrepareTxn]*transaction // proposed
 	txnCount         int
 	commitCount      int64 // acknowledged

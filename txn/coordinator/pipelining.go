@@ -25,7 +25,7 @@ type runningCompletion struct {
 
 	// Guarded by Coordinator.mu.
 	next     *txn.AddRequest // the first partitions of the next transaction
-	proposed bool            // it is too late to change next
+	proposed bool            // the completion has been proposed, so next can no longer change
 }
 
 // proposeCompletion completes a transaction that has all its markers, and begins the producer's next

@@ -20,7 +20,7 @@ type Options struct {
 	Keys     Keys
 	ReadOnly bool          // Put and Delete fail without a request
 	Timeout  time.Duration // how long a request may make no progress; 0: 20 s
-	Attempts int           // how often a request is tried if its error may be temporary; 0: 3
+	Attempts int           // tries per request on temporary errors; 0 means 3
 	Metrics  *Metrics      // nil: none
 	Warn     func(string)  // receives warnings about credentials that the backend skips; may be nil
 }

@@ -62,7 +62,7 @@ func Bytes(b []byte) Body {
 type Object struct {
 	Name      string
 	Size      int64
-	Encrypted bool // it is stored encrypted, and so under another name
+	Encrypted bool // the object is stored encrypted, under a different name
 }
 
 // These errors are permanent, so a retry does not help. Test for them with errors.Is. Any other

@@ -19,8 +19,8 @@ type block struct {
 type CodeBlock struct {
 	Title, Text string
 	Help        string // a sentence above the text
-	Key         string // its name in JSON; without one it is not exported
-	Half        bool   // beside its neighbour, if there is room
+	Key         string // the block's name in JSON; empty: not exported
+	Half        bool   // show the block at half width, if there is room
 	Diff        []DiffLine
 }
 

@@ -13,7 +13,7 @@ type Chart struct {
 	Now, Peak         any
 	Scale             []any  // the y-axis labels, from the top; none if no point is known
 	Times             []tick // the x-axis labels
-	Values            string // the text of each point, with | between them
+	Values            string // the text of each point, separated by |
 	Marks             []placedMark
 }
 

@@ -37,7 +37,7 @@ type Field struct {
 	Help                     string // shown below the field
 	Options                  []string
 	Suggestions              []string // offered while the user types
-	Time                     bool     // it may hold a time, so the browser sends its time zone
+	Time                     bool     // the field may hold a time, so the browser sends its time zone
 	Folded                   bool     // hidden under the form's Fold, unless such a field has a value
 }
 

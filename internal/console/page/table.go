@@ -25,7 +25,7 @@ type Table struct {
 	Empty       string // shown if there are no rows
 	All         string // the URL of the whole list, if the table is an excerpt
 	AboveCharts bool
-	Half        bool // beside its neighbour, if there is room
+	Half        bool // show the table at half width, if there is room
 	ExportOnly  bool
 
 	export   bool

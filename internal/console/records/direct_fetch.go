@@ -20,7 +20,7 @@ type DirectFetcher struct {
 	ClientID string
 
 	conns  map[metadata.BrokerID]net.Conn
-	framer rawconn.Conn // takes each connection in turn, so that they share its buffer
+	framer rawconn.Conn // shared by all connections, so that they use one buffer
 }
 
 // Close closes the connections.

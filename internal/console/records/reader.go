@@ -36,7 +36,7 @@ var errLoading = errors.New("the records are still being loaded from the object 
 type Reader struct {
 	*metadata.Topic
 	Client        *kgo.Client
-	Direct        *DirectFetcher // if set, fetches use it instead of Client
+	Direct        *DirectFetcher // if set, used for fetches instead of Client
 	Failover      *Failover      // if set, requests are repeated during a leader change
 	OnlyPartition int32          // a partition, or -1 for all
 	ReadCommitted bool           // read_committed

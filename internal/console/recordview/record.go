@@ -21,7 +21,7 @@ type Style struct {
 	Format    string         // "text" or "hex"; otherwise detected for each key and value
 	Highlight *regexp.Regexp // may be nil
 	Columns   []recordops.Path
-	Whole     bool // the record has a page of its own
+	Whole     bool // the record is shown on its own page
 	// Proto has ProtoSubject and the related parameters, which the links to a record's page pass on.
 	Proto url.Values
 }

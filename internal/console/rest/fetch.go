@@ -43,7 +43,7 @@ type fetcher struct {
 	at        cursor
 	out       responseBuffer
 
-	ends    map[int32]int64 // each partition's end at its last fetch; none after a failure
+	ends    map[int32]int64 // end offsets at the last fetch, by partition; absent after a failure
 	failure error           // the last retriable failure
 	polls   polls
 }

@@ -113,7 +113,7 @@ type streamV3 struct {
 	cluster    string
 	registry   *schemaops.Client
 	body       *body
-	bodyReader *bufio.Reader // reads the body; it is empty between calls of next
+	bodyReader *bufio.Reader // reads the request body; empty between calls of next
 	ahead      []byte        // bytes that were read, but belong to later objects
 
 	anyWritten, anyTemporary bool // whether a record was written, or had a temporary error

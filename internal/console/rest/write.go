@@ -85,9 +85,9 @@ type chunk struct {
 	builder *batch.Builder
 	batch   batch.Batch
 	bytes   int
-	records []int32 // their indexes in write.records
+	records []int32 // indexes of the batch's records in write.records
 
-	maybeWritten bool  // an attempt may have written it
+	maybeWritten bool  // an earlier attempt may have written the batch
 	err          error // of the last attempt
 	offset       int64
 	appendTime   int64 // -1: the records keep their timestamps

@@ -15,7 +15,7 @@ import (
 type Topic struct {
 	Name  string
 	ID    uuid.UUID
-	Racks [][]string // by partition: the racks of its replicas
+	Racks [][]string // replica racks, by partition
 }
 
 // Subscription is a sorted list of topic names. Members with equal lists should share one, which saves time.
@@ -31,7 +31,7 @@ func (s *Subscription) Has(topic string) bool {
 type Member struct {
 	ID, InstanceID, Rack string
 	Subscription         *Subscription
-	Previous             membership.Partitions // its last target
+	Previous             membership.Partitions // the member's previous target assignment
 }
 
 // Func is an assignor. It assigns every partition to one subscriber, and returns the target

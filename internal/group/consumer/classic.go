@@ -19,7 +19,7 @@ const protocolType = "consumer"
 type classicMember struct {
 	session   time.Duration
 	protocols []group.Protocol // at least one
-	joining   bool             // its JoinGroup waits for an assignment
+	joining   bool             // the member's JoinGroup is waiting for an assignment
 }
 
 func (c *classicMember) protocolNames() (names []string) {

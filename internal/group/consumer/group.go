@@ -33,8 +33,8 @@ type Group struct {
 	cluster        Cluster
 	topics         subscribedTopics
 	patterns       map[string]*pattern // by regular expression; nil until there is one
-	assignorVotes  nameCounts          // by assignor: the members that ask for it
-	protocols      nameCounts          // by name: the classic members that support it
+	assignorVotes  nameCounts          // the number of members that ask for each assignor
+	protocols      nameCounts          // the number of classic members that support each protocol
 	classicMembers int                 // members of the classic protocol
 }
 
@@ -56,7 +56,7 @@ type memberSettings struct {
 	names    []string // sorted
 	regex    string
 	assignor string
-	classic  *classicMember // nil: it uses the consumer protocol
+	classic  *classicMember // nil if the member uses the consumer protocol
 }
 
 // nameCounts is a counter for each name. Entries that reach zero are removed.

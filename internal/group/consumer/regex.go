@@ -22,7 +22,7 @@ type Permissions struct {
 // pattern is a regular expression that members subscribe to.
 type pattern struct {
 	users  int
-	stored []string // the topics in its record
+	stored []string // the matching topics in the pattern's stored record
 
 	// The index of the metadata image against which the pattern was last matched for all its
 	// members, and the time of that match.

@@ -14,7 +14,7 @@ import (
 // subscribedTopics tracks what the members subscribe to, and the metadata of those topics.
 type subscribedTopics struct {
 	lists   group.SmallMap[string, *sharedSubscription] // the distinct subscriptions, by listKey
-	names   nameCounts                                  // by topic: the lists that have it
+	names   nameCounts                                  // the number of subscriptions that contain each topic
 	known   []knownTopic                                // the subscribed topics that exist
 	brokers []*metadata.Broker                          // the brokers whose racks are recorded in known
 	hash    int64                                       // of known; stored with the group epoch to detect changes on load

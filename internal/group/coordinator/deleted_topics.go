@@ -158,7 +158,7 @@ func (c *Coordinator) saveDeletedLoop(ctx context.Context) {
 // topicOffsets holds the offsets that this coordinator's groups have in one deleted topic.
 type topicOffsets struct {
 	byGroup   map[string][]group.CommittedOffset
-	retained  []*wire.PbRetainedOffset // the same offsets, and those of share groups
+	retained  []*wire.PbRetainedOffset // the offsets of byGroup, and those of share groups
 	producers []int64                  // these have further offsets in open transactions
 	writing   bool
 }

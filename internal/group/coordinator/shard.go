@@ -73,9 +73,9 @@ type write struct {
 	id       group.WriteID
 	caller   group.Ticket // see group.Decision
 	records  []group.Record
-	end      int64         // offset after its records, once appended
-	since    time.Duration // when it was appended
-	timedOut bool          // its callers have received a timeout
+	end      int64         // the offset after the write's records, once appended
+	since    time.Duration // when the write was appended
+	timedOut bool          // the write's callers have received a timeout
 }
 
 func newShard(c *Coordinator, p *replica.Partition, epoch metadata.LeaderEpoch) *shard {

@@ -8,7 +8,7 @@ type TopicUse struct {
 	Compacted      bool // cleanup.policy includes compact; false if the policy is unknown
 	Share          bool // the group is a share group
 	OffsetsInTopic int  // partitions of this topic in which the group has a committed offset
-	OffsetsInGroup int  // the same count over all of the group's topics
+	OffsetsInGroup int  // like OffsetsInTopic, over all of the group's topics
 }
 
 // IsChangelog reports whether a topic is excluded from a group's lag. Stream processors such as Faust

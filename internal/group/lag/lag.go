@@ -34,7 +34,7 @@ type NextRecord struct {
 	// below it.
 	Offset              int64
 	Found               bool
-	Timestamp, Producer int64 // of the record; Unknown if it has none, or was not Found
+	Timestamp, Producer int64 // the record's values; Unknown if absent, or if no record was Found
 }
 
 // At returns a position whose search for the next record has not begun. Until then, every offset

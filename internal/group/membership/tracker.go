@@ -48,8 +48,8 @@ type Member[K comparable, D any] struct {
 	session, rebalance time.Duration // deadlines
 	requests           uint64        // the number of calls of RenewSession
 	assignmentSent     bool          // this coordinator has sent the member its assignment
-	dropped            uint64        // Step.DroppedResponses at its last response
-	missedEpoch        bool          // its last heartbeat had PreviousEpoch
+	dropped            uint64        // Step.DroppedResponses at the member's last response
+	missedEpoch        bool          // the member's last heartbeat had PreviousEpoch
 }
 
 // Codec is the record type and the value format of one part of a member. Decode gets a reader that

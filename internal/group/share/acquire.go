@@ -20,7 +20,7 @@ type Acquisition struct {
 	BatchSize int64
 
 	Batches  []Batch
-	isolated bool // it holds records that have failed often, and takes no others
+	isolated bool // the acquisition holds often-failed records, and takes no others
 }
 
 // Full reports whether the acquisition takes no more record batches.

@@ -55,7 +55,7 @@ type Events struct {
 	Accepted, Released, Rejected, Renewed int64
 	Expired                               int64 // the lock timed out
 	Exhausted                             int64 // the delivery limit was reached
-	Dropped                               int64 // it was reached in a group without a dead-letter topic
+	Dropped                               int64 // the delivery limit was reached in a group without a dead-letter topic
 }
 
 // NewPartition builds a Partition from the state that an OpClaim returned. If the state has no

@@ -93,11 +93,11 @@ type State struct {
 	SnapshotEpoch    int32
 	StateEpoch       int32 // the group epoch at the last reset
 	LeaderEpoch      int32
-	Start            int64 // every record below it is complete
+	Start            int64 // every record below this offset is complete
 	Created, Written int64 // milliseconds since 1970
 	Complete         int32 // offsets from Start on that are acknowledged or archived; -1: unknown
 	Batches          []Batch
-	Locks            []Lock // those of the last write; Kafka has no such field
+	Locks            []Lock // the locks at the last write; Kafka has no such field
 	// UnseenEpoch is one more than the leader epoch of the last OpSave, or than the leader epoch in
 	// which the group started; 0 if there was neither. The state covers no record that was appended
 	// in epoch UnseenEpoch or later. Kafka has no such field.

@@ -39,7 +39,7 @@ type (
 	// SyncStates asks for the operations that are outstanding.
 	SyncStates struct {
 		Added  []PartitionOffset // partitions that the group's topics have gained
-		Verify bool              // also ask for those that verify the existing states
+		Verify bool              // also return the operations that verify the existing states
 	}
 	// StatesSynced reports operations that all succeeded.
 	StatesSynced []Op

@@ -11,10 +11,10 @@ const Assignor = "sticky"
 // candidate is a member as the assignor sees it.
 type candidate struct {
 	ClientInfo
-	previous taskRoles // its last target
+	previous taskRoles // the member's previous target assignment
 
 	process *process
-	racks   []string // its values of the rack tags
+	racks   []string // the member's values of the rack tags
 	load    int
 }
 

@@ -14,7 +14,7 @@ const maxTasks = 50_000
 
 // layout is a topology applied to the topics that exist. It does not change once it is made.
 type layout struct {
-	partitions map[string]int32 // by topic: the count that it has or needs; nil if that is unknown
+	partitions map[string]int32 // actual or required partition count, by topic; nil if unknown
 	tasks      map[string]int32 // by subtopology
 	missing    []InternalTopic  // to be created
 	problem    *Status          // why no task can run; nil: the group is ready

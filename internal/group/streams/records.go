@@ -19,7 +19,7 @@ const (
 // group epoch.
 type assignmentBasis struct {
 	topicsHash int64
-	validated  int32 // the topology's epoch if all its topics are in order, else -1
+	validated  int32 // the topology's epoch if all its topics are valid, else -1
 	settings   []KeyValue
 }
 

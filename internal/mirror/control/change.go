@@ -258,7 +258,7 @@ func (s *Service) verifiedProgress(ctx context.Context, q kctlmsg.ChangeMirrorRe
 	for waitUntil := time.Now().Add(verifyTimeout); ; {
 		t, err := mirror.ResolveTarget(s.o.Quorum.Image(), q.Name, q.Topics)
 		if err != nil {
-			return nil, nil // the decision reports it
+			return nil, nil // deciding the request reports this error
 		}
 		gathered, _ := s.gatherBrokerReports(ctx, t.Image, t.Mirror, false)
 		unverified := t.UnverifiedNotes(gathered.Progress, starts)

@@ -59,7 +59,7 @@ type Options struct {
 type Service struct {
 	o           Options
 	truncations truncations
-	observing   sync.Mutex // held by FindMissing; nobody waits for it
+	observing   sync.Mutex // held by FindMissingResources; other callers do not wait for the lock
 	mu          struct {
 		sync.Mutex
 		pollers map[string]*poller // by the mirror's name; only Run changes the map

@@ -46,7 +46,7 @@ const (
 type cutovers struct {
 	*poller
 	checker    mirror.CutoverChecker
-	frozenAt   map[string]time.Time // by topic, when the source first showed it as frozen
+	frozenAt   map[string]time.Time // when the source first showed each topic as frozen
 	acceptedAt map[string]time.Time // by topic, when the source accepted a freeze that is not visible yet
 	// polledFor has the cutovers for which the source's topics were polled. A cutover is identified
 	// by its deadline.

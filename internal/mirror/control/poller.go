@@ -57,7 +57,7 @@ type poller struct {
 		sync.Mutex
 		polledAt          time.Time // when the last successful poll began
 		polledVersion     uint64    // the mirror's version after that poll
-		wantedSince       time.Time // a user waits for a poll that begins after it
+		wantedSince       time.Time // a user is waiting for a poll that begins after this time
 		sourceError       string
 		groupsAccessError string
 		rejected, skipped []kctlmsg.MirrorNote

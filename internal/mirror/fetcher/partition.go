@@ -59,7 +59,7 @@ type partition struct {
 		meter    mirror.RateMeter
 		missed   int64
 		assessed trimAssessment
-		failure  *mirror.Failure // kept here until the recorder has stored it
+		failure  *mirror.Failure // held until the recorder has stored the failure
 
 		// attempts counts the failures in a row, and problem is the last of them. The router tries the
 		// partition again at retryAt.

@@ -26,7 +26,7 @@ type localGroup struct {
 	exists     bool
 	share      bool
 	inUse      bool            // the group has members
-	subscribed map[string]bool // has each topic with offsets; true if members consume it
+	subscribed map[string]bool // the topics with offsets; true if members consume the topic
 	committed  []group.CommittedOffset
 	pending    []group.CommittedOffset // in open transactions
 	states     []share.PartitionOffset // the partitions for which a share group has a state

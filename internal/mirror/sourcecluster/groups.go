@@ -29,13 +29,13 @@ type Group struct {
 	ID       string
 	Broker   int32                                        // the broker that listed the group
 	Offsets  map[group.TopicPartition]mirror.SourceOffset // in the topics that were asked for
-	Topics   map[string]bool                              // all topics in which it has offsets
+	Topics   map[string]bool                              // all topics in which the group has offsets
 	Err      error                                        // why the offsets could not be read
 	Finished map[string]int64                             // see mirror.ObservedGroup
 
 	kind   string // "classic", "consumer", "share" or "streams"
 	state  string // "" if the source did not report a state
-	listed bool   // false if it was only asked for by name
+	listed bool   // false if the group was only requested by name
 	// absence records, by topic, whether an offset that is not in Offsets is confirmed absent or
 	// unknown. ConfirmAbsent fills it.
 	absence map[string]mirror.Fact[group.Position]

@@ -48,7 +48,7 @@ type authAttempt struct {
 	sasl.Identity // only the principal is set, unless a token was used
 
 	mechanism string
-	session   bool                      // it starts a session; otherwise every request authenticates
+	session   bool                      // the attempt starts a session; otherwise every request authenticates
 	recheck   func(*http.Request) error // rechecks a session's credentials; nil: they stay valid
 	// inFlightCheck returns the check that ends a running request when its credentials become
 	// invalid. It may be nil.

@@ -25,7 +25,7 @@ type Revocations interface {
 type Credential struct {
 	Principal string
 	Bearer    bool      // the credential is a token of an OAuth issuer
-	Issued    time.Time // that token's iat claim; zero: it has none
+	Issued    time.Time // the bearer token's iat claim, or zero if absent
 	TokenID   string    // the id of the delegation token, if one was used
 
 	Ended protocol.RevocationCheck // an additional check that can end the session; may be nil

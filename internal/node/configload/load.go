@@ -64,7 +64,7 @@ type Loaded struct {
 	Static   map[string]string
 	Broker   *config.Broker
 	Warnings []Warning
-	Sources  map[string]string // where each of Static came from: "flag", "--set", a variable, a file and its line
+	Sources  map[string]string // the origin of each Static setting: "flag", "--set", a variable, or a file and line
 	Entries  []Entry           // every setting that was found, by name
 	// IgnoredVariables counts the KAFKA_* variables that name no setting.
 	IgnoredVariables int
@@ -82,7 +82,7 @@ type Loaded struct {
 type Warning struct {
 	Names     []string // settings, by name
 	Text      string   // a sentence in lower case without the names
-	InEntries bool     // Loaded.Entries reports the same problem
+	InEntries bool     // LoadedConfig.Entries reports the same problem
 }
 
 // String puts the names before the text.
@@ -117,7 +117,7 @@ type Entry struct {
 	Name, Value string // a secret's value is "[hidden]"
 	Source      string
 	Class       Class
-	Reason      string // why it has no effect, or what is wrong
+	Reason      string // why the setting has no effect, or what is wrong
 	Suggest     string // for an unknown name the nearest known one, if any
 }
 

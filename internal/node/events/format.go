@@ -20,7 +20,7 @@ type line struct {
 // entry is a stored event. It never changes.
 type entry struct {
 	Event kctlmsg.Event `json:"event,omitzero"`
-	size  int           // of its line
+	size  int           // the length of the event's line in the file
 }
 
 // state records which time ranges are missing from a log.
@@ -45,8 +45,8 @@ func (s state) gaps(broker int32, since time.Time) (gaps []kctlmsg.EventGap) {
 // contents is what a log holds.
 type contents struct {
 	state
-	entries []*entry // in the order in which they were added
-	bytes   int      // of their lines
+	entries []*entry // in insertion order
+	bytes   int      // the total length of the entries' lines
 }
 
 func checksum(body []byte) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE(body)) }

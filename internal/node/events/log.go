@@ -46,12 +46,12 @@ type Options struct {
 type Log struct {
 	o    Options
 	wake chan struct{}
-	file file // only Run uses it
+	file file // used only by Run
 
 	mu struct {
 		sync.Mutex
 		contents
-		loaded  bool // the file has been read; until then it must not be written
+		loaded  bool // the file has been read, and may now be written
 		saved   int  // how many of the entries have been handed to the file
 		rewrite bool // the file is not a prefix of the entries
 	}

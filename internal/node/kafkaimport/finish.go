@@ -22,8 +22,8 @@ import (
 
 // LastRun describes the broker's last registered run.
 type LastRun struct {
-	SameDisks bool // there was such a run, and it had these log directories
-	Clean     bool // it shut down cleanly
+	SameDisks bool // a previous run exists, and had the same log directories
+	Clean     bool // the previous run shut down cleanly
 	// NextProducerID is the cluster's producer id counter before this run's registration took a
 	// block of ids.
 	NextProducerID int64

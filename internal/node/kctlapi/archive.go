@@ -19,7 +19,7 @@ import (
 // and whether this broker is the controller, and they fill in each response's Failure, Broker and
 // Store. Every context ends after kctlmsg.Timeout.
 type Archive struct {
-	Store string // its URL, without secrets
+	Store string // the object store's URL, without secrets
 	// Keys has the ids of the keys in karst.store.key.
 	Keys []string
 	// Uploads returns a status with the fields Halted and Topics set. It does not wait.

@@ -32,7 +32,7 @@ const (
 // Checkpoint is the content of the file: these fields in big-endian order, and their CRC-32. It has
 // a fixed size and is overwritten in place, so it needs no free space on a full disk.
 type Checkpoint struct {
-	Run uuid.UUID // the incarnation that wrote it
+	Run uuid.UUID // the broker incarnation that wrote the checkpoint
 	quorum.Position
 	// Ahead is the largest amount by which a log's leader epoch exceeded that of its partition at
 	// startup.

@@ -20,7 +20,7 @@ import (
 type Drain struct {
 	Broker  int32
 	Undo    bool
-	Leaders int // partitions that it still leads after the change
+	Leaders int // partitions that the broker still leads after the change
 }
 
 // Change returns the drain as a change that is sent to the broker b.

@@ -164,8 +164,8 @@ func topicLosses(ctx context.Context, c ops.Client, changes, accepted []ops.Alte
 type lossPlanner struct {
 	ops.Client
 	changes []ops.Alteration
-	topics  []kmsg.MetadataResponseTopic // those that may be affected, and that the user can see
-	usage   map[string]*ops.Usage        // of those topics; nil until it is needed
+	topics  []kmsg.MetadataResponseTopic // the visible topics that may be affected
+	usage   map[string]*ops.Usage        // usage by topic; nil until needed
 }
 
 // tightenings returns how the changes shorten the retention of each topic. Where each broker uses

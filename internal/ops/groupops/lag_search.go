@@ -21,8 +21,8 @@ type search struct {
 	log      ops.PartitionLog
 	at       lag.Position
 	read     int  // bytes
-	unstable bool // it has reached the last stable offset without a result
-	reread   bool // it has continued beyond that offset, so its record may still be aborted
+	unstable bool // the search reached the last stable offset without a result
+	reread   bool // the search passed the last stable offset, so the record may be aborted
 }
 
 // newSearch returns a search from a committed offset. If earlier, which may be nil, is a search from

@@ -22,7 +22,7 @@ type OffsetChange struct {
 	ops.TopicPartition
 	From     *int64
 	To       int64
-	End      int64 // of the log; 0 if it is unknown
+	End      int64 // the log end offset; 0 if unknown
 	start    int64 // of the log
 	epoch    int32 // leader epoch to commit; -1: unknown
 	metadata string
@@ -233,7 +233,7 @@ func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops
 	}
 	p, err := ops.ParsePosition(target)
 	if err != nil && ops.IsTime(target) {
-		return nil, false, err // it explains what is wrong with the time
+		return nil, false, err // err explains what is wrong with the time
 	} else if err != nil {
 		return nil, false, ErrTarget
 	}

@@ -33,7 +33,7 @@ type Skip struct {
 	Group string
 	ops.TopicPartition
 	Committed int64
-	Record    int64 // its offset, which is Committed or a later one
+	Record    int64 // the offset of the skipped record; at least Committed
 }
 
 // To is the offset that the skip commits.

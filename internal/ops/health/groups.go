@@ -592,7 +592,7 @@ func RedactProgress(p kctlmsg.GroupProgress, seesTopic, seesTxn func(string) boo
 // GroupRates holds a group's rates, summed over all its topics, in records per second.
 type GroupRates struct {
 	ConsumeRate, ProduceRate float64
-	TimeToCatchUp            time.Duration // in all topics; 0: it keeps up; negative: never
+	TimeToCatchUp            time.Duration // over all topics; 0 if keeping up, negative if never
 }
 
 // GroupRatesOf sums up a group's consume and produce rates. It returns false while any rate is

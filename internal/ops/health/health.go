@@ -60,8 +60,8 @@ type Finding struct {
 	// setting's value. Redact decides what to hide based on these two fields, Group and Names.
 	Topic   string
 	Setting bool
-	Mirror  string // the mirror that it is about, if any
-	Group   string // the group that it is about, if any
+	Mirror  string // the mirror that the finding is about, if any
+	Group   string // the group that the finding is about, if any
 	// Names are the further topics, groups and transactional ids that the texts name.
 	Names []Resource
 	// Cause names the absent or impaired brokers, or the bad links, that have caused this finding,
@@ -87,9 +87,9 @@ type Finding struct {
 
 	unhealthy    bool           // see UnhealthyFindings
 	brokers      []int32        // the causes, if each has a root finding; may hold pseudo ids such as networkCauseID
-	root         bool           // it reports what is wrong with brokers[0]
-	ownFix       bool           // Fix advises more than starting or repairing those brokers
-	needsSpaceOn []int32        // a full disk on these brokers explains it; see groupUnderFullDisks
+	root         bool           // the finding reports what is wrong with brokers[0]
+	ownFix       bool           // Fix advises more than starting or repairing the brokers
+	needsSpaceOn []int32        // brokers whose full disk explains the finding; see groupUnderFullDisks
 	supersededBy []string       // see withoutSuperseded
 	errorStreaks []mergedStreak // see groupUnderKnownCauses
 	missingParts SnapshotParts  // see LeavesUnchecked

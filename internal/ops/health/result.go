@@ -15,13 +15,13 @@ type Result struct {
 	Findings   []Finding
 	Began      time.Time
 	Err        error // why the checks could not run; there are no findings then
-	Controller int32 // as the brokers reported it; -1 if they know none
+	Controller int32 // the id that the brokers reported; -1 if none
 	Partitions int   // how many were checked
 
 	unchecked        map[string]bool // ids of the checks whose input was incomplete
 	pendingErrors    map[string]bool // see pendingErrorKeys
 	unresponsive     []int32         // registered brokers whose reports are missing
-	mayStillServe    bool            // one of those is not fenced, and may still serve clients
+	mayStillServe    bool            // an unresponsive broker is not fenced, and may still serve clients
 	unmeasuredGroups []string        // groups that were not measured completely
 	leaderless       map[string]bool // for each topic, whether it has a leaderless partition
 }

@@ -19,7 +19,7 @@ import (
 type valueGroup struct {
 	value    string
 	brokers  []int32
-	explicit int // how many of them set it explicitly
+	explicit int // the number of brokers that set the value explicitly
 }
 
 // compare orders the larger group first. Of two groups of equal size, the one in which more brokers

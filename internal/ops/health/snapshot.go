@@ -35,16 +35,16 @@ var partNames = [...]string{
 // bundles encode it as JSON, so its keys must not change.
 type Snapshot struct {
 	Cluster              // empty for Apache Kafka
-	Taken     time.Time  // on the clock of the process that gathered it
+	Taken     time.Time  // by the clock of the process that gathered the snapshot
 	Live      []Listener // the brokers that Metadata lists, by id
-	Topics    []Topic    // those that the user may describe, by name
+	Topics    []Topic    // the topics that the user may describe, by name
 	Logs      []kctlmsg.DescribeLogsResponse
 	LogErrors map[int32]string `json:"Silent"` // why a live broker did not describe its logs
 	Disks     []Disk           // of Apache Kafka
 	Growth    bool             // PartDisks was requested, so the brokers' reports of growth are used
 	LowSpace  []LowSpaceDisk   `json:"Crowded"` // see LowSpaceDisks
 	Hanging   []kctlmsg.OpenTxn
-	Groups    []kctlmsg.GroupProgress // those that the user may describe
+	Groups    []kctlmsg.GroupProgress // the groups that the user may describe
 	Gaps      []DataGap
 
 	// Gathered is the set of parts that were requested. Gaps lists what is missing from them.

@@ -24,7 +24,7 @@ func AbortFilter(f *FetchResult) (filter batch.AbortFilter) {
 // Batch is a fetched batch whose checksum is valid.
 type Batch struct {
 	batch.Batch
-	Aborted bool // it belongs to an aborted transaction
+	Aborted bool // the batch belongs to an aborted transaction
 }
 
 // Batches yields the batches of f, including markers and batches that compaction has emptied. It

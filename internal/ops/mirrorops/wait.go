@@ -144,7 +144,7 @@ func (c Client) awaitEnd(ctx context.Context, q kctlmsg.ChangeMirrorRequest, e *
 // endWatch determines from successive statuses whether the mirroring of some topics has ended.
 type endWatch struct {
 	failover bool
-	topics   []string // those that the request has changed
+	topics   []string // the topics that the request has changed
 	// named matches the topics to wait for. It also covers the topics that an earlier, interrupted
 	// request has left STOPPING, and those that have joined a cutover since.
 	named    mirror.Filter

@@ -23,7 +23,7 @@ type DirMove struct {
 	PartitionReplica
 	To      string
 	Bytes   int64
-	Running bool // it had begun before the plan was made
+	Running bool // the move began before the plan was made
 }
 
 // DescribeDirMoves describes how much data the moves copy.

@@ -32,7 +32,7 @@ type Plan struct {
 	Running       int // how many of the reassignments are already running
 	Replaced      int // how many replace a running reassignment that has another target
 	kctlmsg.RebalancePlan
-	DirMoves []DirMove // only in a rebalance; the totals do not count them
+	DirMoves []DirMove // only in a rebalance; not counted in the totals
 }
 
 // PlanRebalance plans to balance the whole cluster.

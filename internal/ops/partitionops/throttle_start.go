@@ -43,7 +43,7 @@ func ParseThrottle(text string) (int64, error) {
 // Brokers apply the lowest throttle of all running reassignments to every throttled reassignment.
 type EffectiveThrottle struct {
 	Requested int64 // 0: no throttle
-	Lower     int64 // the lowest throttle of the other reassignments, if it is below Requested
+	Lower     int64 // the lowest throttle of other reassignments, if below Requested
 	Unknown   bool  // other reassignments may have a lower throttle
 }
 

@@ -29,7 +29,7 @@ type Condition struct {
 	// value determines which applies.
 	time       time.Time
 	timeErr    error // why the constant is not a time
-	isTime     bool  // it is a time, and not just digits, which could be anything
+	isTime     bool  // the constant is clearly a time, not just digits
 	duration   time.Duration
 	isDuration bool
 }

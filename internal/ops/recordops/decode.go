@@ -99,8 +99,8 @@ func (p recordPart) headerIn(r *kgo.Record) (value []byte) {
 // Field is the key or the value of a record.
 type Field struct {
 	Raw  []byte
-	JSON []byte // decoded with its schema; nil if it names none, or if Err is set
-	Err  error  // why it was not decoded although it names a schema
+	JSON []byte // the decoded data; nil without a schema id, or if Err is set
+	Err  error  // why decoding failed although the data has a schema id
 
 	by      schemaTarget
 	payload schema.Payload // what JSON was decoded from
@@ -286,8 +286,8 @@ type schemaTarget struct {
 	id                 int32
 	schema             schema.Schema
 	message            string
-	inHeader           bool // the record has a header for it, and no prefix
-	unframed           bool // the record does not name it; see Unframed
+	inHeader           bool // the schema id is in a header, not in a prefix
+	unframed           bool // the record has no schema id; see RawProtobufCodec
 	standard, proxyKey bool // see SchemaChoice
 }
 

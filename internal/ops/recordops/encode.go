@@ -27,7 +27,7 @@ type SchemaChoice struct {
 	Key, Value string
 	Message    string // of a Protobuf value; empty: the first
 	KeyMessage string
-	Standard   bool // the JSON is the format's own, as clients of the REST Proxy send it
+	Standard   bool // the input uses the format's standard JSON encoding, as in the REST Proxy
 	ProxyKey   bool // a key with a JSON Schema gets the bytes that the REST Proxy writes
 	// Context, such as ":.name:", is the schema context in which a chosen id is looked up. Without
 	// it, an id is resolved as the topic's consumers would resolve it.
@@ -203,7 +203,7 @@ type inputPart struct {
 	json    json.RawMessage
 	id      *int32 // the part is decoded
 	message string
-	failed  bool // it is raw, because it could not be decoded
+	failed  bool // the data is raw because decoding failed
 	// unframed means that the part was decoded with a schema that the line does not name.
 	unframed bool
 }

@@ -18,8 +18,8 @@ import (
 // use.
 type Filter struct {
 	Key   *KeyQuery
-	Text  *TextQuery     // in the key, the value or a header, as they are displayed
-	Regex *regexp.Regexp // likewise, or in their bytes
+	Text  *TextQuery     // matches the displayed key, value or headers
+	Regex *regexp.Regexp // matches the displayed or raw key, value or headers
 	Where []Condition
 
 	// DecodedOnly keeps Regex from searching the bytes of a key or value that a schema has decoded.

@@ -15,7 +15,7 @@ import (
 type KeyQuery struct {
 	text   []byte
 	number []byte // the 8 bytes that are shown as text; nil if there are none
-	short  []byte // the same number in 4 bytes; nil if it does not fit, or if they are text
+	short  []byte // the number in 4 bytes; nil if too large, or if the bytes are text
 	doc    []byte // text, if it is a JSON object or array
 }
 

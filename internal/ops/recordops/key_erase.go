@@ -32,7 +32,7 @@ type KeyEraser struct {
 	MaxBatchBytes int  // of a decompressed batch; 0 for a default that suits a broker's memory
 	NoAcks        bool // the offsets of the written records are unknown
 
-	pending map[storedKey]*tombstone // the partition is -1 unless the user chose it
+	pending map[storedKey]*tombstone // the partition is -1 unless the user chose one
 	// rewritten has the binary keys that got a value after a tombstone which could match them.
 	rewritten map[string]bool
 	copied    map[int32]int64 // how many records at the start of each partition are the caller's copies
@@ -43,7 +43,7 @@ type KeyEraser struct {
 // RecordOrigin describes how the user specified a record.
 type RecordOrigin struct {
 	ExplicitPartition bool // the user chose the partition, so no other partition gets a tombstone
-	Copied            bool // it is a copy of a stored record, so no other encoding of the key gets a tombstone
+	Copied            bool // the record copies a stored one, so other key encodings get no tombstone
 	Encoded           bool // a schema encoded the key
 }
 
@@ -51,7 +51,7 @@ type tombstone struct {
 	RecordOrigin
 	record *kgo.Record
 	key    *KeyQuery
-	held   bool // it was not sent as specified
+	held   bool // the tombstone was not sent as specified
 }
 
 // maxPendingKeys bounds the memory of a KeyEraser, which needs about 1 KiB for each key.
@@ -176,12 +176,12 @@ type foundKey struct {
 	header     []byte // the header that names the key's schema, or nil
 	recordName string // of the key's schema, if the key is a JSON object
 	ambiguous  bool   // see hasNumbers
-	erased     bool   // a tombstone follows its last value
+	erased     bool   // a tombstone follows the key's last value
 }
 
 type match struct {
 	*tombstone
-	decoded bool // it matches what the key's schema decodes, rather than the bytes
+	decoded bool // the query matches the schema-decoded key, not the raw bytes
 }
 
 func (e *KeyEraser) newKeySearch(ctx context.Context) *keySearch {

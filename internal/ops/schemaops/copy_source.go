@@ -23,7 +23,7 @@ type Source struct {
 	URL        *url.URL // without a user and a password
 	AuthHeader http.Header
 	TLS        *tls.Config
-	Next       *Source // another server of the same registry, for when this one does not respond
+	Next       *Source // a fallback server of the same registry
 }
 
 // read returns the whole contents of the source. The timeout applies to one call, including its

@@ -153,7 +153,7 @@ func DeletionWarning(permanent bool) string {
 // Settings are the effective settings of a subject, a context or the registry.
 type Settings struct {
 	state.Config
-	Own bool // it has settings of its own; the registry always has
+	Own bool // the subject has its own settings; always true for the registry
 }
 
 // Settings returns the effective settings, and whether they are all inherited.

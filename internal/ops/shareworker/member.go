@@ -61,7 +61,7 @@ type Member struct {
 	topics       []string
 	stop         context.CancelFunc
 	heartbeats   sync.WaitGroup
-	coordinator  *kgo.Broker // nil: unknown; only heartbeat uses it
+	coordinator  *kgo.Broker // nil if unknown; used only by heartbeat
 
 	names    map[[16]byte]string // of the topics
 	leaders  map[partition]int32

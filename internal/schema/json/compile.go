@@ -17,7 +17,7 @@ import (
 type compiler struct {
 	catalog
 	nodes             map[*jsontree.Value]*node
-	queue             []compileTask // every node, in the order in which they are filled
+	queue             []compileTask // all nodes, in compilation order
 	patterns          map[string]*pattern
 	patternSize       int
 	backtrackingBytes int // total size of the patterns that need backtracking

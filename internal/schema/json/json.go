@@ -26,7 +26,7 @@ type node struct {
 	resource   *resource
 	text       *jsontree.Value
 
-	defaultValue *jsontree.Value // the default; nil if the draft ignores it
+	defaultValue *jsontree.Value // nil if the JSON Schema draft ignores the default
 	// Formats and references to a metaschema are not enforced.
 	hasFormat, isMetaschema bool
 
@@ -99,7 +99,7 @@ type bound struct {
 }
 
 type boundKind struct {
-	of        jsontree.Kind // the kind of value it limits; Null for minContains and maxContains
+	of        jsontree.Kind // the kind of value that is limited; Null for minContains and maxContains
 	sign      int           // 1 for an upper bound, -1 for a lower one
 	exclusive bool
 	rule      string // prefix of the incompatibility's rule name

@@ -27,7 +27,7 @@ const (
 // needs the backtracking engine.
 type pattern struct {
 	text string
-	re   *regexp.Regexp // nil if Go cannot compile it
+	re   *regexp.Regexp // nil if Go's regexp cannot compile the pattern
 	size int            // approximate number of instructions
 	// exact is re with the usual meaning of dots and character classes, or nil if that makes no
 	// difference. Compatibility checks use re, and so does validation while karst.json.confluent is

@@ -54,7 +54,7 @@ type resource struct {
 // the network.
 type catalog struct {
 	byURI   map[string]*resource
-	byName  map[string]*resource // references, by the name that they were given
+	byName  map[string]*resource // referenced schemas by reference name
 	byRoot  map[*jsontree.Value]*resource
 	members map[*jsontree.Value]map[string]*jsontree.Value // an index of each object on a JSON pointer's path
 }

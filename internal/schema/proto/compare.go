@@ -39,7 +39,7 @@ func (s *parsed) CheckCanRead(old schema.Schema, _ schema.Policy) ([]schema.Inco
 func (s *parsed) Warnings(earlier schema.Schema) []string {
 	c, err := s.compare(earlier)
 	if err != nil {
-		return nil // CheckCanRead reports it
+		return nil // CheckCanRead reports the error
 	}
 	return c.warnings
 }

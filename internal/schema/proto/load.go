@@ -53,7 +53,7 @@ type loader struct {
 	linked    map[string]linker.File // nil while a file's imports are loaded
 	visible   map[string]int         // how many files an import makes visible, counted once for each path
 	symbols   linker.Symbols
-	files     []*fileProto // each after its imports
+	files     []*fileProto // each file follows its imports
 	bytes     int          // of all texts so far
 	cost      float64
 	origins   origins

@@ -126,7 +126,7 @@ func (p *printer) message(head, scope string, m *messageProto) {
 // statement is a field, a oneof or an extension.
 type statement struct {
 	fields []*fieldProto
-	group  int // the index of the first nested message that it declares as a group, or -1
+	group  int // the index of the first nested message declared as a group, or -1
 }
 
 // members prints the fields, extensions and nested messages of m. A group declares both a field and

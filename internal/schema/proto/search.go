@@ -15,7 +15,7 @@ type defaultedFields map[protoreflect.FullName][]protoreflect.FieldDescriptor
 func (s *parsed) findDefaults() defaultedFields {
 	types, err := s.types()
 	if err != nil {
-		return nil // Decode reports it
+		return nil // Decode reports the error
 	}
 	all := defaultedFields{}
 	add := func(f protoreflect.FieldDescriptor) {

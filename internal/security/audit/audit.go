@@ -120,7 +120,7 @@ type Logger struct {
 	mu      sync.Mutex
 	queue   []line
 	counts  map[account]int
-	repeats map[Event]int             // without their Call
+	repeats map[Event]int             // keyed by the event without its Call field
 	inCall  map[Event]bool            // the events that each request has recorded
 	dropped map[account]droppedCounts // by the account that ran out, or else by event class
 	own     budgetRefillTimes[account]

@@ -27,9 +27,9 @@ const (
 // no longer trusted.
 type ClientStatus struct {
 	Listener, Subject string
-	Expires           time.Time // of its chain
+	Expires           time.Time // the expiry of the certificate's chain
 	DueCA             string    // see Status
-	Untrusted         bool      // its CA was removed from the trust store while the connection was open
+	Untrusted         bool      // the CA was removed from the trust store while the connection was open
 }
 
 type clientsAtRisk struct {

@@ -42,7 +42,7 @@ type revocationList struct {
 	number                 *big.Int
 	thisUpdate, nextUpdate time.Time
 	serials                map[string]bool
-	fromEarlierFile        bool // it comes from an earlier version of the file
+	fromEarlierFile        bool // the list comes from an earlier version of the file
 }
 
 // isIssuedBy reports whether the list comes from this issuer. It compares key ids too, because the

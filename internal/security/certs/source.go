@@ -46,7 +46,7 @@ type Material struct {
 	// TrustWarning names the certificates of the trust store that are not trusted, if any.
 	TrustWarning string
 
-	presented []*x509.Certificate // those of Certificate
+	presented []*x509.Certificate // the parsed certificates of Certificate
 	revoked   *revocations        // nil: there are no lists
 }
 

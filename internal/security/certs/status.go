@@ -5,8 +5,8 @@ import "time"
 // Status describes the certificate that a listener uses.
 type Status struct {
 	Listener, Subject string
-	Expires           time.Time // of its chain
-	Expiring          bool      // it is time to renew it, or one of its CAs
+	Expires           time.Time // the expiry of the certificate's chain
+	Expiring          bool      // the certificate or one of its CAs is due for renewal
 	Rejected          bool      // a renewal was rejected
 	CRLProblem        string    // why the revocation lists are not up to date; the last valid ones stay in effect
 	Rejection         string    // why the renewal was rejected

@@ -32,9 +32,9 @@ const (
 
 // VerifyResult predicts whether a peer will accept a certificate.
 type VerifyResult struct {
-	Chain   Chain // as far as it is known; never empty
-	Fault   error // why peers will reject it
-	Warning error // why peers may reject it, depending on what they trust
+	Chain   Chain // the known part of the chain; never empty
+	Fault   error // why peers will reject the certificate
+	Warning error // why peers may reject the certificate, depending on their trust stores
 	Weak    bool  // Warning is about a key or a signature, and not about the issuer
 
 	trusted bool // the chain leads to a CA of the trust store or of the system

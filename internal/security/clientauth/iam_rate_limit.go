@@ -71,7 +71,7 @@ type iamConn struct {
 	onLimit func()
 	cancel  context.CancelFunc
 	closed  <-chan struct{}
-	unread  bytes.Reader // of the authentication response; only Read uses it
+	unread  bytes.Reader // the rest of the authentication response; used only by Read
 
 	mu struct {
 		sync.Mutex

@@ -61,7 +61,7 @@ type KeySet struct {
 // fetchedKeys holds the keys that are in use after a fetch.
 type fetchedKeys struct {
 	keys     []jose.JSONWebKey
-	fetch    int64         // its number, from 1
+	fetch    int64         // sequence number of the fetch, from 1
 	replaced chan struct{} // closed when the next fetch has ended
 }
 

@@ -20,7 +20,7 @@ type Identity struct {
 	Principal       string
 	Groups          []string                 // as in protocol.Identity
 	Issued, Expires time.Time                // Issued is zero without a credible claim iat
-	Ended           protocol.RevocationCheck // reports when the name belongs to another user; nil: it never can
+	Ended           protocol.RevocationCheck // reports when Principal now names a different user; nil if that cannot happen
 }
 
 // identity returns the user whom an authentic token authenticates. Every kind of token passes

@@ -16,7 +16,7 @@ import (
 type Pool struct {
 	name      string
 	size      int64
-	minCharge int64 // the smallest charge of a reservation, which limits their number
+	minCharge int64 // the smallest charge per reservation, which limits the number of reservations
 
 	used    atomic.Int64
 	waiting atomic.Int64 // length of the queue

@@ -20,7 +20,7 @@ const maxResponses = 8
 type Cost struct {
 	Base    int // the goroutine, the buffers, and the cost of the first Free bytes received
 	Free    int
-	PerByte int // for each further byte: its copies, and what it is parsed into
+	PerByte int // memory per further byte received, including copies and parsed data
 }
 
 // Costs of a connection that speaks a binary protocol.

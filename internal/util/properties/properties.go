@@ -15,8 +15,8 @@ import (
 // Property is one entry of a file.
 type Property struct {
 	Name, Value string
-	Raw         string // the value before its escapes are resolved
-	Line        int    // the line of its first character, counted from 1
+	Raw         string // the value before escapes are resolved
+	Line        int    // the line on which the property starts, from 1
 	Masked      bool   // see Mask
 
 	assigned bool // '=' follows the name

@@ -63,7 +63,7 @@ type Request struct {
 type Grant struct {
 	Request
 	began    time.Time
-	inFlight int64 // bytes of its class in flight when it began, including its own
+	inFlight int64 // bytes of the class in flight at the time of the grant, including the grant's own
 	probe    bool
 }
 

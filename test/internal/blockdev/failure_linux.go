@@ -4,7 +4,7 @@ package blockdev
 
 // Failure is a power failure that begins at a flush, before the flush has any effect.
 type Failure struct {
-	Devices []int // those that fail; the first one's flush triggers the failure
+	Devices []int // the devices that fail; a flush of the first triggers the failure
 	Trigger
 }
 

@@ -68,7 +68,7 @@ type Observation struct {
 type Entry struct {
 	Offset int64
 	Value  int64
-	Epoch  int32 // of the leader; -1 when it is not known
+	Epoch  int32 // leader epoch; -1 if unknown
 }
 
 // ReplicaDump is the log of one replica, read when the workload had ended.

@@ -21,7 +21,7 @@ type retained struct {
 	offset                int64
 	key                   string
 	deletableAt, deleteBy time.Time // zero: never
-	gone                  bool      // it was seen to be absent, or was trimmed
+	gone                  bool      // the record was seen to be absent, or was trimmed
 }
 
 // AddWrite adds a record that was acknowledged at now. Records must be added in offset order.

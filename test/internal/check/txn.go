@@ -238,7 +238,7 @@ func (g *txnGraph) writeOrder() edges {
 // realTimeOrder checks real-time order: a transaction that committed before another began has the lower offsets.
 func (g *txnGraph) realTimeOrder(r *report) {
 	for _, p := range partitionsOf(g.h.Final) {
-		var newest *Txn // of those with records so far, the one that began last
+		var newest *Txn // of the transactions with records so far, the one that began last
 		for _, e := range g.h.Final[p] {
 			w := g.writer[e.Value]
 			if w == nil || g.txns[w.Txn] == nil {

@@ -99,10 +99,10 @@ type Options struct {
 	Settings     []string // name=value, each given as --set
 	Flags        []string // further flags of serve
 	MaxOpenFiles int      // the soft and hard open-file limit; 0 inherits the test's
-	Clustered    bool     // it also gets cluster and gossip addresses
+	Clustered    bool     // the broker also gets cluster and gossip addresses
 	Binary       string   // from BinaryWithTag; default: the shared binary
 	Env          []string // name=value, besides the test's own
-	Quiet        bool     // a failed test does not print the end of its log
+	Quiet        bool     // a failed test does not print the end of the broker's log
 	// Addr is the address for clients of a broker whose listeners come from Flags or from a
 	// configuration file. Its command line then has neither --listen nor --http-addr.
 	Addr string

@@ -21,7 +21,7 @@ const PreviousVersion = "0.8.0"
 // release is a released version of Karst. Several releases can have the same cluster level.
 type release struct {
 	version string
-	level   int                    // the highest cluster level that it supports
+	level   int                    // the highest cluster level that the release supports
 	path    func() (string, error) // builds its kctl on first use
 }
 

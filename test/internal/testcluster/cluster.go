@@ -32,8 +32,8 @@ import (
 type Cluster struct {
 	T           *testing.T
 	Brokers     []*Broker    // broker n is at n-1
-	Client      *kgo.Client  // it produces to the partition that a record names
-	Admin       *kadm.Client // it uses Client
+	Client      *kgo.Client  // produces to the partition that each record names
+	Admin       *kadm.Client // wraps Client
 	AuthOptions []kgo.Opt    // SASL and TLS options, for Connect and NewClient
 	*world
 }

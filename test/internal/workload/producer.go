@@ -16,7 +16,7 @@ type Producer struct {
 	load          *Load
 	client        *kgo.Client
 	closeClient   func()
-	sender        check.Write // what all its records have in common
+	sender        check.Write // the fields that all of the producer's writes share
 	transactional bool
 	txn           check.Txn // the open one
 }

@@ -25,7 +25,7 @@ import (
 type Load struct {
 	T        testing.TB
 	Seeds    []string  // for the clients that are made from now on
-	Options  []kgo.Opt // likewise
+	Options  []kgo.Opt // for the clients that are made from now on
 	Payload  func(value int64) []byte
 	Recorder *check.Recorder
 	Began    time.Time

@@ -37,7 +37,7 @@ type plan struct {
 
 	steps   []step
 	changes []ops.Alteration // of settings
-	stages  []*stage         // in the order in which they run
+	stages  []*stage         // in execution order
 	risks   []string         // losses caused by the stages in combination
 	// accessChange summarizes the stages that change users and ACLs.
 	accessChange ops.AccessChange
@@ -52,7 +52,7 @@ type stage struct {
 	// access marks a stage that changes ACLs or users. Each such stage depends on the earlier ones,
 	// so a failure stops the rest.
 	access bool
-	status string // empty if it has not run
+	status string // empty until the stage has run
 }
 
 func (p *stage) statusOf(s step) string {

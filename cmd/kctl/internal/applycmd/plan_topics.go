@@ -22,7 +22,7 @@ import (
 // topicState is an existing topic, as it will be once its running reassignments have finished.
 type topicState struct {
 	partitions int32
-	replicas   int // of its first partition
+	replicas   int // the replica count of the topic's first partition
 	internal   bool
 }
 

@@ -29,7 +29,7 @@ const (
 type certAuthority struct {
 	pair    tls.Certificate
 	now     time.Time
-	unsaved []byte // the key pair as PEM, if it is new
+	unsaved []byte // a newly created key pair, as PEM
 }
 
 // openAuthority is like readAuthority, but saves the CA if it is new. It also writes the

@@ -34,7 +34,7 @@ type setup struct {
 	origin   origin
 	brokers  []*hostPlan
 	losses   []string        // what the new settings would disable
-	password string          // of the first admin; empty if it is kept elsewhere
+	password string          // the first admin's password; empty if stored elsewhere
 	profiles *admin.Profiles // nil if the profile file is not changed
 }
 

@@ -30,7 +30,7 @@ type host struct {
 	Zone    string   `json:"zone,omitempty"`
 	Removed bool     `json:"removed,omitempty"` // it stays listed, so that no other host gets its id
 
-	adopted map[string]string // its current settings, if this run adopts it
+	adopted map[string]string // the host's current settings, if this run adopts the host
 }
 
 func (h *host) name() string { return h.Names[0] }

@@ -35,9 +35,9 @@ type hostPlan struct {
 	*host
 	dir, status string
 	addr        string            // where the profile connects
-	files       map[string][]byte // server.properties, and the operator's files that it names
+	files       map[string][]byte // server.properties and the operator's files that it references
 	changed     []string          // the settings that differ from those before this run
-	uncovered   []string          // the advertised names that its certificate would not cover
+	uncovered   []string          // advertised names that the host's certificate would not cover
 }
 
 // isSetBySetup reports whether setup derives a setting from the hosts or the secrets, in which case

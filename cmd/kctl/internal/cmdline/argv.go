@@ -29,7 +29,7 @@ type Invocation struct {
 	Args  []string
 	help  bool // --help, -h or the word help
 
-	afterProgram []string // the flags that follow the argument PROGRAM, as they were spelled
+	afterProgram []string // the flags after the argument PROGRAM, as typed
 }
 
 type FlagValue struct{ Name, Value string }
@@ -117,7 +117,7 @@ type Parser struct {
 	Rest        []string
 	Candidates  []*cli.Command   // the commands that the next word may name; nil once the leaf command is known
 	known       func() flagNames // flags of all commands; needed only for a flag before the leaf command
-	assumed     []cli.Flag       // definitions to assume for such flags if commands define them differently
+	assumed     []cli.Flag       // the definitions to assume for flags that commands define differently
 	early       []bool           // for each flag before the leaf command: whether it took a value
 	Inv         Invocation
 	afterDashes bool // after "--"

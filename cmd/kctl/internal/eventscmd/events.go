@@ -47,7 +47,7 @@ func Command(s *ui.Session) *cli.Command {
 // row is an event, or a gap in the history.
 type row struct {
 	kctlmsg.Event
-	effect bool // caused by the event above it
+	effect bool // this event was caused by the one in the row above
 }
 
 func list(s *ui.Session, c *cli.Context) ([]row, error) {

@@ -61,7 +61,7 @@ func aclsTool() Tool {
 // aclCall is a parsed call of kafka-acls.
 type aclCall struct {
 	resources []aclrules.Resource
-	bindings  ops.ACLs // on those resources; empty if no principal is allowed or denied
+	bindings  ops.ACLs // the ACLs on resources; empty if no principal is allowed or denied
 }
 
 func runACLs(a *toolCall) error {

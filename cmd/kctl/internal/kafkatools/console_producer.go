@@ -126,7 +126,7 @@ type consoleReader struct {
 	keySep, headersSep, headerSep, hkv string
 	null                               string
 	hasNull                            bool
-	afterCR                            bool // the last line has ended with CR, so an LF that follows belongs to it
+	afterCR                            bool // the last line ended with CR, so a following LF is skipped
 	warn                               textfile.Warn
 }
 

@@ -35,7 +35,7 @@ type action struct {
 	destructive func(*toolCall) bool
 	tolerates   nameList
 	precedence  []nameList // in addition to the tool's lists
-	rejects     nameList   // an error if they have no effect, because success would be misleading
+	rejects     nameList   // options that are an error when they have no effect
 	advice      string     // shown when an option is rejected
 }
 

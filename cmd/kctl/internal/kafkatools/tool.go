@@ -37,7 +37,7 @@ type Tool struct {
 	about       string // replaces the standard description in the help
 	errorPrefix string // the prefix of the error line that the tool prints to stdout
 	options     []toolOption
-	short       map[string]string // options with one dash, and their long names
+	short       map[string]string // maps single-dash options to their long names
 	operands    bool              // takes words that are not options: subcommands, files
 	raw         bool              // every word is an operand, options included
 	examples    []string

@@ -128,7 +128,7 @@ type verifySummary struct {
 	records    int64
 	partitions map[verify.Outcome]int
 	all        int                                 // partitions
-	subjects   map[verify.Outcome][]verify.Subject // other than records, each under its worst outcome
+	subjects   map[verify.Outcome][]verify.Subject // resources other than records, grouped by their worst outcome
 }
 
 func summarizeRows(rows []verify.Row) verifySummary {

@@ -136,7 +136,7 @@ type reassigner struct {
 	c        *cli.Context
 	throttle int64
 	rate     partitionops.EffectiveThrottle // the effective rate, given the running reassignments
-	dryRun   *partitionops.Plan             // the plan of a dry run, unless it is empty
+	dryRun   *partitionops.Plan             // a dry run's plan; nil if there is nothing to reassign
 	// progress is set only by --status.
 	progress map[ops.TopicPartition]partitionops.Progress
 }

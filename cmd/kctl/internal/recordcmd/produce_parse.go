@@ -73,7 +73,7 @@ type parsedLines struct {
 	records *kgo.RecordReader
 	warn    textfile.Warn
 	shape   []string // the lines of the format
-	oneLine bool     // a record never goes beyond its line
+	oneLine bool     // each record is exactly one line
 	// allowsEmptyLines is set if the format itself determines which lines belong to a record, with
 	// a regular expression or a header count.
 	allowsEmptyLines bool
@@ -81,7 +81,7 @@ type parsedLines struct {
 	line   int
 	empty  []int  // the empty lines of the current record
 	unread []byte // of the current line, which ends in LF
-	sawEnd bool   // the record reader has looked beyond its line, as a regular expression does
+	sawEnd bool   // the record reader has looked past the current line, as a regular expression does
 }
 
 func (s *parsedLines) Line() int { return s.line }

@@ -29,7 +29,7 @@ type Producer struct {
 	topic           string
 	opts            []kgo.Opt
 	batchBytes      atomic.Int32
-	oversizedClient *kgo.Client // see sendOversized; nil until it is needed
+	oversizedClient *kgo.Client // created on demand by sendOversized
 	retries         RetryLog
 
 	commandCtx      context.Context // cancelled by an interrupt

@@ -58,7 +58,7 @@ type subscriber struct {
 	logs   map[ops.TopicPartition]ops.PartitionLog // the logs at startup; nil if there is no end
 	mu     struct {
 		sync.Mutex
-		assigned map[ops.TopicPartition]bool // true once its start position is known
+		assigned map[ops.TopicPartition]bool // true once the partition's start position is known
 		joined   bool
 	}
 	next      map[ops.TopicPartition]int64 // the next offset to read, initially the committed one

@@ -55,7 +55,7 @@ type topicRow struct {
 	underReplicated int
 	stale           bool // the two counts above may be out of date
 	cleanup         *string
-	usage           *ops.Usage // only in `topic list`, if the output needs it
+	usage           *ops.Usage // set only by `topic list`, when the output needs it
 }
 
 func topicColumns() []output.Column[topicRow] {

@@ -26,7 +26,7 @@ import (
 
 // Session holds a command's streams, environment and clock. Tests supply their own.
 type Session struct {
-	In       io.Reader     // read it through Open
+	In       io.Reader     // standard input; read through Open
 	Out      *bufio.Writer // results; flushed at the end and whenever a stream of records pauses
 	Stderr   io.Writer     // progress, warnings, errors
 	stderrMu sync.Mutex    // the client's callbacks write to Stderr too

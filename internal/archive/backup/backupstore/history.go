@@ -27,7 +27,7 @@ import (
 // concurrent use.
 type History struct {
 	store objstore.Store
-	pages map[string]namePage // by the key after which they begin
+	pages map[string]namePage // keyed by the object key after which each page begins
 	heads map[metadata.ObjectName]headerResult
 
 	// A History from WithinLineage lists backups through all, and omits those that are abandoned

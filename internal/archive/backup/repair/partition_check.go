@@ -21,10 +21,10 @@ type partitionCheck struct {
 	*pass
 	storereader.Partition
 	topic      string
-	topicImage *metadata.Image // contains the topic, even if the cluster has since deleted it
+	topicImage *metadata.Image // an image with the topic, even if the topic was deleted since
 	refs       []reference     // the cluster's own reference comes first
 
-	sizes  map[uint64]int64 // of the listed objects, by the random part of their names
+	sizes  map[uint64]int64 // the sizes of the listed objects, by the random part of each name
 	marked map[metadata.ObjectName]bool
 	// suspects are the data objects whose batches must be read, each with the offset to try first.
 	suspects map[metadata.ObjectName]int64

@@ -29,7 +29,7 @@ type pass struct {
 	q              *request
 	im             *metadata.Image
 	lineage        archive.Lineage
-	backups        []archive.BackupHeader // those that the pass covers, oldest first
+	backups        []archive.BackupHeader // the backups that the pass covers, oldest first
 	parts          map[metadata.PartitionID]*partitionCheck
 	corruptBackups []Loss // the backups whose own object is corrupt
 }

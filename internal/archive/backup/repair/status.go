@@ -41,7 +41,7 @@ func (l Loss) within(p metadata.ArchivePointer) bool {
 
 // state is what the passes have found.
 type state struct {
-	claim metadata.StoreOwnership // the claim under which the whole store was checked; zero if it was not
+	claim metadata.StoreOwnership // the ownership claim at the last full check; zero if there was none
 	// found has all known losses, and lost has those that a pass has failed to repair.
 	found, lost []Loss
 	lineage     archive.Lineage // the cluster's lineage

@@ -28,7 +28,7 @@ import (
 type layout struct {
 	*archive.Catalog
 	id      metadata.PartitionID
-	gaps    []plan.Gap // in order; Catalog has no data objects for them
+	gaps    []plan.Gap // in offset order; Catalog has no data objects in these ranges
 	rebuilt bool
 }
 

@@ -91,7 +91,7 @@ type Options struct {
 	Levels   func() metadata.LevelSupport
 	AbortTxn func(context.Context, *metadata.Txn) error
 
-	Store    objstore.Store // the cluster's own object store; nil: it has none
+	Store    objstore.Store // the cluster's own object store, or nil
 	StoreURL string
 	// Open opens another object store for reading. It takes the endpoint and the credentials from
 	// the broker's settings, so a user's request cannot send the credentials to another server.

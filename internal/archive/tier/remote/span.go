@@ -38,7 +38,7 @@ type span struct {
 	wanted     bool  // a reader has asked for this span
 
 	notified   map[uint64]bool // the readers that have received the error of a failed load
-	notifiedAt time.Time       // when the first reader received it
+	notifiedAt time.Time       // when the first reader received the error
 
 	batches *[]byte // may include offsets outside [from, end); empty if compaction left no batch
 	aborted []files.AbortedTxn

@@ -18,7 +18,7 @@ type dataObjectReader struct {
 	parts []dataObjectPart
 
 	mu      sync.Mutex
-	open    commitlog.Slice // has the batches of parts[current], unless it is empty
+	open    commitlog.Slice // holds the batches of parts[current], or is empty
 	current int
 }
 

@@ -24,7 +24,7 @@ type partitionView struct {
 	id    metadata.PartitionID
 	topic string
 	epoch metadata.LeaderEpoch
-	im    *metadata.Image // the metadata that Pointer is from; its Raft index names new objects
+	im    *metadata.Image // the source of Pointer; its Raft index names new objects
 	part  *replica.Partition
 	log   commitlog.UploadSource
 	err   error // why this broker cannot serve the partition; the log's offsets are then not set

@@ -34,7 +34,7 @@ type queue struct {
 	part  *replica.Partition
 	epoch metadata.LeaderEpoch
 
-	used    atomic.Int64 // when a request last looked it up
+	used    atomic.Int64 // when a request last looked up the queue
 	closed  atomic.Bool
 	reading sync.Mutex // held while a fetch reads the log, so that two do not read the same records
 

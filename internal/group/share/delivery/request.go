@@ -17,7 +17,7 @@ type Request struct {
 	Epoch         int32
 	Renewing      bool
 	Partitions    []PartitionAcks
-	Fetch         *Fetch // nil: it only acknowledges
+	Fetch         *Fetch // nil if the request only acknowledges
 	// Authorize returns an error if the client may not read a topic.
 	Authorize func(topic string) error
 }

@@ -59,7 +59,7 @@ type Store struct {
 
 // Result is the outcome of an operation.
 type Result struct {
-	State *share.State // afterwards; nil if there is none. Only OpRead and OpClaim return its batches.
+	State *share.State // the state after the operation, or nil; has batches only for OpRead and OpTakeOwnership
 	Err   error
 }
 

@@ -14,7 +14,7 @@ import (
 // State is the data from which a Source builds its responses.
 type State struct {
 	ClusterID string
-	Versions  map[kmsg.Key]int16 // the highest version of each request; set it before the first one
+	Versions  map[kmsg.Key]int16 // the highest version of each API; set before the first request
 	Topics    map[string]*Topic
 	Groups    map[string]*Group
 	ACLs      []kmsg.DescribeACLsResponseResource
@@ -27,7 +27,7 @@ type State struct {
 // Topic is a topic of the source.
 type Topic struct {
 	ID         uuid.UUID
-	Settings   map[string]string // all of them are set on the topic itself
+	Settings   map[string]string // settings that are set on the topic itself
 	Partitions []*Partition
 	Denied     []kmsg.ACLOperation // what the mirror's user may not do with the topic
 }
@@ -44,7 +44,7 @@ type Partition struct {
 // Group is a classic consumer group of the source.
 type Group struct {
 	Offsets      map[string]int64 // in partition 0, by topic
-	Subscription []string         // what its one member subscribes to; nil: the group is empty
+	Subscription []string         // the topics of the group's only member; nil if the group is empty
 	Err          *kerr.Error      // returned for OffsetFetch
 }
 

@@ -15,7 +15,7 @@ type Partition struct {
 	Replicas, ISR, ELR []int32
 	LeaderEpoch        int32
 
-	leftISRAt map[int32]int64 // by broker: offset of the batch that removed it from the ISR
+	leftISRAt map[int32]int64 // the offset of the batch that removed each broker from the ISR
 }
 
 // InSync reports whether a broker's replica had every committed record when the broker stopped. A

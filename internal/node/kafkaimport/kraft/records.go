@@ -40,7 +40,7 @@ type State struct {
 
 	batch         int64           // base offset of the batch that is being applied
 	version       uint32          // of the record that is being applied
-	stopped       map[int32]int64 // by broker: the batch that fenced it or began its shutdown
+	stopped       map[int32]int64 // the batch that fenced each broker or began its shutdown
 	inTransaction bool
 	pending       [][]byte // the records of the open transaction (KIP-868)
 }

@@ -69,7 +69,7 @@ type entry struct {
 	Since   time.Time // start of the last occurrence; only for display
 
 	PresentFor time.Duration `json:"Lasted"` // time continuously present, and not explained by another finding
-	Flapped    time.Duration // like PresentFor, but an absence only decays it
+	Flapped    time.Duration // like PresentFor, but decays instead of resetting when the finding is absent
 	AbsentFor  time.Duration `json:"Gone"`
 	// AbsenceGrace is how much longer the finding may be absent without counting as ended. A broker
 	// that has restarted or has just become a leader learns of rare rejected requests only when the
@@ -100,7 +100,7 @@ func (e *entry) isActionable() bool { return e.isPresent() && e.Finding.NeedsAtt
 
 // Change is the start or the end of a finding, for the event history.
 type Change struct {
-	Episode   string // the same in both changes of one occurrence
+	Episode   string // shared by the start and the end of one occurrence
 	Ended     bool
 	At, Since time.Time
 	Finding   health.Finding

@@ -51,7 +51,7 @@ type Options struct {
 
 // View is what a broker knows about the cluster at one moment.
 type View struct {
-	Ready         bool // it has started, and is not stopping
+	Ready         bool // the broker has started, and is not stopping
 	IsController  bool
 	HasController bool
 	Voters        []int32 // of the metadata log
@@ -64,8 +64,8 @@ type View struct {
 type Status struct {
 	Broker                           int32
 	Ready, HasController, HasWebhook bool
-	Sending                          bool   // it is waiting for the webhook
-	State                            []byte // as it is stored
+	Sending                          bool   // the broker is waiting for the webhook
+	State                            []byte // the alert state in its stored encoding
 }
 
 // ballot orders the controllers that have owned the alert table, like a ballot number in Paxos.
@@ -95,7 +95,7 @@ type Tracker struct {
 	view  View
 	ids   int
 
-	ballot       ballot // its own; zero unless it is the controller
+	ballot       ballot // this broker's ballot; zero unless it is the controller
 	ownsTable    bool
 	unshared     bool // the state has a change that the other brokers do not have
 	nextExchange time.Time
@@ -104,7 +104,7 @@ type Tracker struct {
 	result   *health.Result // not yet applied to the table
 	observed time.Time
 
-	lostSince time.Time // it has seen no controller since then
+	lostSince time.Time // since when this broker has seen no controller
 	nextPoll  time.Time
 
 	sender sender

@@ -5,12 +5,12 @@ import "hash/maphash"
 // KeyTable stores a value for each key of a log, in bounded memory. When it is full, it defers half
 // of the keys to a later pass over the log, trading time for memory.
 type KeyTable[K comparable, V any] struct {
-	Entries map[K]V // of this pass; change it directly only after the last Put
+	Entries map[K]V // the entries of this pass; modify directly only after the last Put
 
 	cost        func(K) int
 	size, limit int
 	seed        maphash.Seed
-	shards      []shard // that of this pass, and those that are left
+	shards      []shard // the shard of this pass, and the remaining shards
 }
 
 // shard is the set of keys whose hash, masked with mask, equals value.

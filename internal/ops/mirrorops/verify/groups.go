@@ -21,7 +21,7 @@ import (
 type localGroup struct {
 	offsets           map[ops.TopicPartition]kctlmsg.GroupLag
 	hasMembers, share bool
-	err               error // why it could not be read
+	err               error // why the group could not be read
 }
 
 // localGroups reads the selected groups of the destination cluster from their coordinators.

@@ -56,7 +56,7 @@ type Job struct {
 	Mirror   kctlmsg.Mirror // with the topics that are to be compared
 	Settings mirror.Settings
 	Selects  func(topic string) bool // the source topics that must be mirrored
-	Patterns []string                // those with which the user has chosen topics, if any
+	Patterns []string                // the patterns with which the user selected topics, if any
 }
 
 // finding is a kctlmsg.MirrorFinding with a key that identifies it across rounds.

@@ -178,7 +178,7 @@ type offsetPair struct {
 	local     mirror.LocalOffset
 	end       int64 // the offset past which the mirror copies no group's offset; -1: unknown
 	inUse     bool  // the group has members in the destination
-	movedHere bool  // it has members in the destination, or a client has committed there in this topic
+	movedHere bool  // the group has members in the destination, or has committed there in this topic
 }
 
 func localOffset(lag kctlmsg.GroupLag, topic kctlmsg.MirrorTopic) mirror.LocalOffset {

@@ -34,9 +34,9 @@ type tables struct {
 	subjects            map[string][]*entry   // by ascending version; never empty
 	ids                 map[schemaID][]*entry // in log order; the first defines the id's schema
 	guids               map[[16]byte][]*entry
-	referrers           map[key][]*entry     // by the key of the version that they reference
+	referrers           map[key][]*entry     // referencing versions, by the key of the referenced version
 	settings            map[key]subjectValue // of CONFIG and MODE
-	contexts            map[string]bool      // those with a CONTEXT record
+	contexts            map[string]bool      // the contexts that have a CONTEXT record
 	highestIDs          map[string]int32     // the highest id that each context has ever had
 	keyEncodings        map[key][]string     // other encodings of a key that still have a value
 	cleared             map[string][]int32   // versions that CLEAR_SUBJECT hides, and that have no tombstone
@@ -61,7 +61,7 @@ type schemaID struct {
 type entry struct {
 	Schema
 	subject     string
-	principal   string // the principal that is charged for it
+	principal   string // the principal that is charged for the space
 	version, id int32
 	guid        [16]byte
 	deleted     atomic.Bool

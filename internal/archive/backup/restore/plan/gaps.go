@@ -37,7 +37,7 @@ func GapOf(p archive.DataObject, from int64, cause error) Gap {
 // AfterGap is what the rest of a partition reveals about the transactions that are open before a
 // gap. The zero value means that nothing is known.
 type AfterGap struct {
-	Aborted   []files.AbortedTxn // those with a marker after the gap
+	Aborted   []files.AbortedTxn // aborted transactions whose marker follows the gap
 	Producers []producer.Info    // at the end of the catalog
 	// UnknownFrom is the lowest first offset of a transaction that may be missing from Aborted.
 	UnknownFrom int64

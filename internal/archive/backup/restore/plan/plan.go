@@ -47,7 +47,7 @@ type Input struct {
 	Warnings []metadata.RestoreNote // from the reading of the store
 	// DataObjectBytes is karst.store.piece.bytes, or 0 if this cluster will not upload during the restore.
 	DataObjectBytes int64
-	HasStore        bool // this cluster has a store of its own
+	HasStore        bool // this cluster has its own object store
 	NowMillis       int64
 	NewRandomInputs func() controller.RandomInputs
 }
